@@ -135,10 +135,7 @@ fn fish_text(text: &str) -> String {
 fn fish(commands: &[Command]) -> String {
     let mut script = "# Completes mqadmin in fish.\n".to_owned();
     let first = "complete -c mqadmin -f -n __fish_use_subcommand";
-    let described = commands
-        .iter()
-        .map(|command| (command.name, command.description));
-    for (name, description) in described.chain(BUILT_IN) {
+    for (name, description) in command::described() {
         let _ok = writeln!(script, "{first} -a {name} -d '{}'", fish_text(description));
     }
     for (shell, _) in SHELLS {

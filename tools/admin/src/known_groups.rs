@@ -39,11 +39,7 @@ impl<'a> Survey<'a> {
     /// Asks all nameservers in parallel.
     pub(crate) async fn of(admin: &'a Admin) -> Survey<'a> {
         let addresses = admin.instance().name_servers().addresses();
-        let mut requests = Vec::new();
-        for address in addresses {
-            requests.push(view(admin, address));
-        }
-        let views = join_all(requests).await;
+        let views = join_all(addresses.iter().map(|address| view(admin, address))).await;
         Survey(addresses.iter().map(String::as_str).zip(views).collect())
     }
 

@@ -103,12 +103,10 @@ macro_rules! options {
 /// Options that every command of `mqadmin` has.
 pub const COMMON: [Opt; 2] = [
     Opt::flag("h", "help", "Print help"),
-    Opt::value(
-        "n",
-        "namesrvAddr",
-        Need::Optional,
-        "Name server address list, eg: '192.168.0.1:9876;192.168.0.2:9876'",
-    ),
+    option! {
+        "n" "namesrvAddr" Optional
+        "Name server address list, eg: '192.168.0.1:9876;192.168.0.2:9876'"
+    },
 ];
 
 /// The options given on a command line.
@@ -291,11 +289,8 @@ pub fn parse(options: &[Opt], arguments: &[String]) -> Result<Given, Refused> {
         };
         before = Some(option);
         if option.takes_value {
-            if value.is_none() {
-                let next = arguments.as_slice().first();
-                if next.is_some_and(|next| !looks_like_option(options, next)) {
-                    value = arguments.next().cloned();
-                }
+            if value.is_none() && next.is_some_and(|next| !looks_like_option(options, next)) {
+                value = arguments.next().cloned();
             }
             if value.is_none() {
                 return Err(Refused(format!(
@@ -387,26 +382,15 @@ fn looks_like_option(options: &[Opt], argument: &str) -> bool {
 }
 
 fn missing(options: &[Opt], given: &Given) -> Vec<String> {
-    let mut missing = Vec::new();
-    let group: Vec<&Opt> = options
-        .iter()
-        .filter(|option| option.need == Need::OneOf)
-        .collect();
-    if !group.is_empty() && !group.iter().any(|option| given.has(option.key())) {
-        let names: Vec<String> = group
-            .iter()
-            .map(|option| format!("-{} {}", option.key(), option.description))
-            .collect();
+    let with_need = |need| options.iter().filter(move |option| option.need == need);
+    let is_given = |option: &Opt| given.has(option.key());
+    let names = with_need(Need::OneOf).map(|it| format!("-{} {}", it.key(), it.description));
+    let (names, mut missing) = (Vec::from_iter(names), Vec::new());
+    if !names.is_empty() && !with_need(Need::OneOf).any(is_given) {
         missing.push(format!("[{}]", names.join(", ")));
     }
-    let required = options
-        .iter()
-        .filter(|option| option.need == Need::Required);
-    missing.extend(
-        required
-            .filter(|option| !given.has(option.key()))
-            .map(|option| option.key().to_owned()),
-    );
+    let required = with_need(Need::Required).filter(|option| !is_given(option));
+    missing.extend(required.map(|option| option.key().to_owned()));
     missing
 }
 

@@ -1,5 +1,7 @@
 //! Forms of text that several commands share. Pure.
 
+use std::fmt::Display;
+
 use serde_json::Value;
 
 /// The first `width` characters.
@@ -9,6 +11,12 @@ pub fn front(text: &str, width: usize) -> &str {
         Some((end, _)) => &text[..end],
         None => text,
     }
+}
+
+/// Pairs as Java prints a map: `{a=1, b=2}`.
+pub(crate) fn java_map(pairs: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
+    let pairs = pairs.into_iter().map(|(key, it)| format!("{key}={it}"));
+    format!("{{{}}}", Vec::from_iter(pairs).join(", "))
 }
 
 /// JSON in the layout of RocketMQ's tools: tabs, nothing after a colon, number keys without quotes.

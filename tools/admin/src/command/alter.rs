@@ -57,10 +57,8 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
     ["o", "u", "s"]
         .into_iter()
         .try_for_each(|key| given.boolean(key, false).map(drop))?;
-    let (leaders, what) = (
-        clusters::chosen(admin, given).await?,
-        format!("topic {name}"),
-    );
+    let leaders = clusters::chosen(admin, given).await?;
+    let what = format!("topic {name}");
     let changes = [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", name)];
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
     let read = |address| async move {
@@ -69,12 +67,8 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
             config => config.map(Some),
         }
     };
-    let mut wanted = BTreeMap::<&str, TopicConfig>::new();
-    for (address, old) in rollout
-        .read(&format!("lookup of {what}"), &leaders.addresses, read)
-        .await
-    {
-        let Some(old) = old else { continue };
+    let mut wanted = BTreeMap::<String, TopicConfig>::new();
+    for (address, old) in rollout.look_up(&what, &leaders.addresses, read).await {
         let new = update_topic::config(given, old.clone())?;
         ensure!(
             new.order == old.order && (!new.order || old.write_queue_nums == new.write_queue_nums),
@@ -86,62 +80,36 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
             write <= read || given.has("r") == given.has("w"),
             "consumers would read only {read} of {write} write queues at {address}: name both -r and -w"
         );
-        wanted.insert(address, new);
+        wanted.insert(address.clone(), new);
     }
-    let holders = Vec::from_iter(
-        leaders
-            .addresses
-            .iter()
-            .filter(|it| wanted.contains_key(it.as_str())),
-    );
-    for address in &holders {
+    for (address, new) in &wanted {
         if ["r", "w", "p"].iter().any(|key| given.has(key)) {
-            update_topic::warn_before(
-                admin,
-                &BTreeSet::from([(*address).clone()]),
-                &wanted[address.as_str()],
-            )
-            .await;
+            update_topic::warn_before(admin, &BTreeSet::from([address.clone()]), new).await;
         }
     }
     let update = |address| admin.update_topic(address, &wanted[address]);
-    let done = servers(
-        rollout
-            .each(&format!("update of {what}"), holders, update)
-            .await,
-    );
-    wanted.retain(|address, _| done.iter().any(|it| it == address));
-    if let Some(least) = wanted.values().min_by_key(|it| it.write_queue_nums) {
+    let step = format!("update of {what}");
+    let done = servers(rollout.each(&step, wanted.keys(), update).await);
+    let sent = BTreeMap::from_iter(done.iter().map(|it| (it.as_str(), &wanted[*it])));
+    if let Some(least) = sent.values().min_by_key(|it| it.write_queue_nums) {
         update_topic::warn_after(admin, &done, least).await;
     }
-    finish(call, rollout, &leaders, (&what, "updateTopic"), &wanted)
+    finish(call, rollout, &leaders, (&what, "updateTopic"), &sent)
 }
 
 async fn group(call: Call<'_>) -> anyhow::Result<()> {
     let (admin, given, name) = (call.admin, call.given, call.given.required("g"));
     require_setting(&update_sub_group::ONE, given)?;
-    let (leaders, what) = (
-        clusters::chosen(admin, given).await?,
-        format!("consumer group {name}"),
-    );
+    let leaders = clusters::chosen(admin, given).await?;
+    let what = format!("consumer group {name}");
     let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
     let changes = [change.with_body(SubscriptionGroupConfig::new(name).to_json())];
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
     let read = |address| update_sub_group::stored(admin, address, name);
-    let mut wanted = BTreeMap::<&str, SubscriptionGroupConfig>::new();
-    for (address, old) in rollout
-        .read(&format!("lookup of {what}"), &leaders.addresses, read)
-        .await
-    {
-        let Some(old) = old else { continue };
-        wanted.insert(address, update_sub_group::altered(given, old)?);
+    let mut wanted = BTreeMap::<String, SubscriptionGroupConfig>::new();
+    for (address, old) in rollout.look_up(&what, &leaders.addresses, read).await {
+        wanted.insert(address.clone(), update_sub_group::altered(given, old)?);
     }
-    let holders = Vec::from_iter(
-        leaders
-            .addresses
-            .iter()
-            .filter(|it| wanted.contains_key(it.as_str())),
-    );
     let update = |address| {
         let config = &wanted[address];
         async move {
@@ -152,13 +120,10 @@ async fn group(call: Call<'_>) -> anyhow::Result<()> {
             }
         }
     };
-    let done = servers(
-        rollout
-            .each(&format!("update of {what}"), holders, update)
-            .await,
-    );
-    wanted.retain(|address, _| done.iter().any(|it| it == address));
-    finish(call, rollout, &leaders, (&what, "updateSubGroup"), &wanted)
+    let step = format!("update of {what}");
+    let done = servers(rollout.each(&step, wanted.keys(), update).await);
+    let sent = BTreeMap::from_iter(done.iter().map(|it| (it.as_str(), &wanted[*it])));
+    finish(call, rollout, &leaders, (&what, "updateSubGroup"), &sent)
 }
 
 /// `sent` has the settings that each leader has accepted.
@@ -169,11 +134,8 @@ fn finish(
     (what, creator): (&str, &str),
     sent: &BTreeMap<&str, impl Serialize>,
 ) -> anyhow::Result<()> {
-    if !call.json(|| json!({"brokers": sent}))? {
-        for address in sent.keys() {
-            writeln!(call.out, "changed {what} at {address}")?;
-        }
-    }
+    let lines = sent.keys().map(|it| format!("changed {what} at {it}"));
+    call.print_lines(|| json!({"brokers": sent}), lines)?;
     rollout.finish_at(leaders)?;
     ensure!(
         !sent.is_empty(),

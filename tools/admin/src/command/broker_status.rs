@@ -1,7 +1,6 @@
 //! `brokerStatus`: a broker's runtime numbers.
 
 use futures::future::join_all;
-use raftmq_proto::body::KvTable;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,14 +26,14 @@ async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
     let one = call.given.value("b").map(ToOwned::to_owned);
     let addresses: BTreeSet<String> = match &one {
         Some(address) => [address.clone()].into(),
-        None => clusters::members(call.admin, call.given.value("c").unwrap_or_default()).await?,
+        None => clusters::members(call.admin, Some(call.given.required("c"))).await?,
     };
-    let mut tables: BTreeMap<&str, KvTable> = BTreeMap::new();
+    let mut tables = BTreeMap::new();
     let mut failure = None;
     let requests = Vec::from_iter(addresses.iter().map(|it| call.admin.broker_runtime(it)));
     for (address, outcome) in addresses.iter().zip(join_all(requests).await) {
         match outcome {
-            Ok(table) => drop(tables.insert(address, table)),
+            Ok(table) => drop(tables.insert(address, table.table)),
             Err(error) => {
                 let error = anyhow::Error::from(error);
                 if one.is_none() {
@@ -48,22 +47,13 @@ async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
     if let (true, Some(error)) = (tables.is_empty(), failure) {
         return Err(error);
     }
-    let as_json = || {
-        let tables: BTreeMap<_, _> = tables
-            .iter()
-            .map(|(address, table)| (*address, json!(table.table)))
-            .collect();
-        json!(tables)
-    };
-    if call.json(as_json)? {
-        return Ok(());
-    }
-    for (address, table) in &tables {
-        for (key, value) in &table.table {
-            if one.is_some() {
-                writeln!(call.out, "{key:<32}: {value}")?;
-            } else {
-                writeln!(call.out, "{address:<24} {key:<32}: {value}")?;
+    if !call.json(|| json!(tables))? {
+        for (address, table) in &tables {
+            for (key, value) in table {
+                match one {
+                    Some(_) => writeln!(call.out, "{key:<32}: {value}")?,
+                    None => writeln!(call.out, "{address:<24} {key:<32}: {value}")?,
+                }
             }
         }
     }

@@ -33,22 +33,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     loop {
         let only = call.given.value("c").filter(|cluster| !cluster.is_empty());
         let members = members(call.admin, only).await?;
-        if !call.json(|| members.iter().map(as_json).collect())? {
-            let (more, now) = (call.given.has("m"), now_ms());
-            writeln!(
-                call.out,
-                "{}",
-                if more { more_stats_header() } else { header() }
-            )?;
-            for member in &members {
-                let row = if more {
-                    more_stats_row(member)
-                } else {
-                    row(member, now)
-                };
-                writeln!(call.out, "{row}")?;
-            }
-        }
+        let (now, all) = (now_ms(), members.iter());
+        let (header, rows): (_, Vec<_>) = match call.given.has("m") {
+            true => (more_stats_header(), all.map(more_stats_row).collect()),
+            false => (header(), all.map(|member| row(member, now)).collect()),
+        };
+        let lines = [header].into_iter().chain(rows);
+        call.print_lines(|| members.iter().map(as_json).collect(), lines)?;
         call.out.flush()?;
         if interval.is_zero() {
             return Ok(());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::select_ok;
 use raftmq_client::{Admin, Error};
 use raftmq_proto::absent;
-use raftmq_proto::body::{BrokerData, ClusterInfo};
+use raftmq_proto::body::{BrokerData, ClusterInfo, TopicConfig, TopicRouteData};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name::AUTO_CREATE_TOPIC;
 use serde_json::json;
@@ -39,6 +39,17 @@ pub(crate) fn groups<'a>(
             .filter_map(|name| info.broker_addr_table.get(name))
             .collect()),
         _ => anyhow::bail!("[error] {NO_CLUSTER}"),
+    }
+}
+
+/// The broker groups of a cluster, or of all.
+pub(crate) fn groups_or_all<'a>(
+    info: &'a ClusterInfo,
+    cluster: Option<&str>,
+) -> anyhow::Result<Vec<&'a BrokerData>> {
+    match cluster {
+        Some(cluster) => groups(info, cluster),
+        None => Ok(info.broker_addr_table.values().collect()),
     }
 }
 
@@ -146,30 +157,23 @@ async fn registered_leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Lead
     })
 }
 
-/// Addresses of all members of a cluster's groups.
-pub(crate) async fn members(admin: &Admin, cluster: &str) -> anyhow::Result<BTreeSet<String>> {
+/// Addresses of all members of a cluster's groups, or of all groups.
+pub(crate) async fn members(
+    admin: &Admin,
+    cluster: Option<&str>,
+) -> anyhow::Result<BTreeSet<String>> {
     let info = admin.cluster_info().await?;
-    Ok(members_of(admin, &groups(&info, cluster)?).await)
-}
-
-async fn members_of(admin: &Admin, groups: &[&BrokerData]) -> BTreeSet<String> {
-    let standbys = Standbys::of(admin, groups).await.reported();
-    groups
-        .iter()
-        .flat_map(|it| it.broker_addrs.values().cloned())
-        .chain(standbys)
-        .collect()
+    let groups = groups_or_all(&info, cluster)?;
+    let standbys = Standbys::of(admin, &groups).await.reported();
+    let listed = groups.iter().flat_map(|it| it.broker_addrs.values());
+    Ok(listed.cloned().chain(standbys).collect())
 }
 
 /// The broker given by `-b`, else all members of the cluster given by `-c`, else of every cluster.
 pub(crate) async fn brokers(admin: &Admin, given: &Given) -> anyhow::Result<BTreeSet<String>> {
-    match (given.value("b"), given.value("c")) {
-        (Some(address), _) => Ok([address.to_owned()].into()),
-        (None, Some(cluster)) if !cluster.is_empty() => members(admin, cluster).await,
-        (None, _) => {
-            let info = admin.cluster_info().await?;
-            Ok(members_of(admin, &Vec::from_iter(info.broker_addr_table.values())).await)
-        }
+    match given.value("b") {
+        Some(address) => Ok([address.to_owned()].into()),
+        None => members(admin, given.value("c").filter(|it| !it.is_empty())).await,
     }
 }
 
@@ -237,6 +241,38 @@ pub(crate) async fn serving(admin: &Admin, topic: &str) -> anyhow::Result<BTreeS
     Ok(groups
         .filter_map(|it| it.broker_addrs.into_values().next())
         .collect())
+}
+
+/// A topic's settings in its first broker group. If others differ, `doctor` reports that.
+pub(crate) async fn first_config(
+    admin: &Admin,
+    topic: &str,
+    route: &TopicRouteData,
+) -> Option<TopicConfig> {
+    let address = route.broker_datas.first()?.broker_addrs.values().next()?;
+    admin.topic_config(address, topic).await.ok()
+}
+
+/// The first member that responds, and its response: `None` if that has one of the codes `empty`.
+pub(crate) async fn first_response<'a>(
+    admin: &Admin,
+    addresses: impl Iterator<Item = &'a String>,
+    request: &RemotingCommand,
+    within: Duration,
+    empty: &[i32],
+) -> anyhow::Result<(&'a String, Option<RemotingCommand>)> {
+    let mut failure = anyhow::anyhow!("it has no member");
+    for address in addresses {
+        match admin.invoke(address, request.clone(), within).await {
+            Ok(response) => return Ok((address, Some(response))),
+            Err(it) if it.code().is_some_and(|it| empty.contains(&it)) => {
+                return Ok((address, None));
+            }
+            Err(error @ Error::Refused { .. }) => return Err(error.into()),
+            Err(error) => failure = error.into(),
+        }
+    }
+    Err(failure)
 }
 
 /// The failures of a query at several brokers. One that is down does not hide the others.

@@ -51,10 +51,8 @@ async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
         && let Some(lite) = Progress::of(call.admin, &info, group).await?
     {
         let losses = Losses::of(call.admin, (group, topic), None).await;
-        if !call.json(|| losses.add_to(lite.as_json()))? {
-            write!(call.out, "{}{}", lite.table(group), losses.text())?;
-        }
-        return Ok(());
+        let text = lite.table(group) + &losses.text();
+        return call.print(|| losses.add_to(lite.as_json()), &text);
     }
     let stats = stats?;
     let clients = if call.given.truth("s") {
@@ -71,19 +69,11 @@ async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         losses.add_to(value)
     };
-    if call.json(with_pop)? {
-        return Ok(());
-    }
-    write!(
-        call.out,
-        "{}{}",
-        table(&stats, clients.as_ref()),
-        losses.text()
-    )?;
+    let mut text = table(&stats, clients.as_ref()) + &losses.text();
     if !popped.is_empty() {
-        write!(call.out, "\n{}", pop_table(&popped))?;
+        text += &format!("\n{}", pop_table(&popped));
     }
-    Ok(())
+    call.print(with_pop, &text)
 }
 
 /// Whether a group has no offsets. Others are spared the requests that identify a lite group.
@@ -138,11 +128,9 @@ async fn client_addresses(admin: &Admin, group: &str) -> Clients {
     let Ok(connection) = admin.consumer_connection(group).await else {
         return clients;
     };
-    let mut queries = Vec::new();
-    for member in &connection.connection_set {
-        queries.push(admin.consumer_running_info(group, &member.client_id));
-    }
-    let infos = super::concurrently(queries).await;
+    let members = connection.connection_set.iter();
+    let queries = members.map(|it| admin.consumer_running_info(group, &it.client_id));
+    let infos = super::concurrently(queries.collect()).await;
     for (member, info) in connection.connection_set.iter().zip(infos) {
         let Ok(info) = info else {
             continue;
@@ -164,7 +152,7 @@ fn sorted(stats: &ConsumeStats) -> Vec<(&MessageQueue, &OffsetWrapper)> {
     rows
 }
 
-fn diff(offsets: &OffsetWrapper) -> i64 {
+pub(super) fn diff(offsets: &OffsetWrapper) -> i64 {
     offsets
         .broker_offset
         .saturating_sub(offsets.consumer_offset)
@@ -172,6 +160,11 @@ fn diff(offsets: &OffsetWrapper) -> i64 {
 
 fn in_flight(offsets: &OffsetWrapper) -> i64 {
     offsets.pull_offset.saturating_sub(offsets.consumer_offset)
+}
+
+fn total(stats: &ConsumeStats, of: fn(&OffsetWrapper) -> i64) -> i64 {
+    let counts = stats.offset_table.values().map(of);
+    counts.fold(0, i64::saturating_add)
 }
 
 fn as_json(stats: &ConsumeStats, clients: Option<&Clients>) -> Value {
@@ -191,8 +184,8 @@ fn as_json(stats: &ConsumeStats, clients: Option<&Clients>) -> Value {
     json!({
         "queues": queues.collect::<Vec<_>>(),
         "consumeTps": stats.consume_tps,
-        "diffTotal": stats.offset_table.values().map(diff).fold(0, i64::saturating_add),
-        "inflightTotal": stats.offset_table.values().map(in_flight).fold(0, i64::saturating_add),
+        "diffTotal": total(stats, diff),
+        "inflightTotal": total(stats, in_flight),
     })
 }
 
@@ -213,11 +206,8 @@ fn table(stats: &ConsumeStats, clients: Option<&Clients>) -> String {
         "#Inflight",
         "#LastTime"
     );
-    let (mut diff_total, mut in_flight_total) = (0i64, 0i64);
+    let (diff_total, in_flight_total) = (total(stats, diff), total(stats, in_flight));
     for (queue, offsets) in sorted(stats) {
-        let (diff, in_flight) = (diff(offsets), in_flight(offsets));
-        diff_total = diff_total.saturating_add(diff);
-        in_flight_total = in_flight_total.saturating_add(in_flight);
         let last_time = time_text(offsets.last_timestamp);
         let client = clients
             .and_then(|clients| clients.get(queue))
@@ -230,8 +220,8 @@ fn table(stats: &ConsumeStats, clients: Option<&Clients>) -> String {
             offsets.broker_offset,
             offsets.consumer_offset,
             client_column(client),
-            diff,
-            in_flight,
+            diff(offsets),
+            in_flight(offsets),
             last_time
         ));
     }
@@ -261,11 +251,8 @@ impl Group {
     }
 
     fn version(&self) -> String {
-        let connections = self
-            .connection
-            .as_ref()
-            .map(|connection| &connection.connection_set);
-        match connections.and_then(|set| set.iter().map(|member| member.version).min()) {
+        let members = self.connection.iter().flat_map(|it| &it.connection_set);
+        match members.map(|member| member.version).min() {
             Some(lowest) => version_name(lowest),
             None => "OFFLINE".to_owned(),
         }
@@ -295,14 +282,10 @@ impl Group {
     }
 
     fn diff_total(&self) -> i64 {
-        if let Some(lite) = &self.lite {
-            return lite.total();
+        match &self.lite {
+            Some(lite) => lite.total(),
+            None => self.stats.as_ref().map_or(0, |stats| total(stats, diff)),
         }
-        let offsets = self
-            .stats
-            .iter()
-            .flat_map(|stats| stats.offset_table.values());
-        offsets.map(diff).fold(0, i64::saturating_add)
     }
 }
 
@@ -353,25 +336,14 @@ async fn run_all(mut call: Call<'_>) -> anyhow::Result<()> {
         });
         rows.collect()
     };
-    if call.json(as_json)? {
-        return all_known(&groups);
-    }
-    let [group, count, version, kind, model, tps, diff] = [
-        "#Group",
-        "#Count",
-        "#Version",
-        "#Type",
-        "#Model",
-        "#TPS",
-        "#Diff Total",
-    ];
-    writeln!(
-        call.out,
-        "{group:<64}  {count:<6}  {version:<24} {kind:<5}  {model:<14}  {tps:<7}  {diff}"
+    let head = format!(
+        "{:<64}  {:<6}  {:<24} {:<5}  {:<14}  {:<7}  #Diff Total",
+        "#Group", "#Count", "#Version", "#Type", "#Model", "#TPS"
+    );
+    call.print_lines(
+        as_json,
+        [head].into_iter().chain(groups.iter().map(group_row)),
     )?;
-    for group in &groups {
-        writeln!(call.out, "{}", group_row(group))?;
-    }
     all_known(&groups)
 }
 

@@ -202,11 +202,10 @@ impl<'a> Resend<'a> {
             tokio::time::sleep_until(due.into()).await;
             let once = request(self.group, letter.physical_offset()).with_field(ONCE_FIELD, "true");
             let is_new = broker.call(once).await?.is_empty();
-            *(if is_new {
-                &mut self.resent
-            } else {
-                &mut self.skipped
-            }) += 1;
+            match is_new {
+                true => self.resent += 1,
+                false => self.skipped += 1,
+            }
         }
         part.next = next;
         self.parts.retain(|it| it.next < it.end);

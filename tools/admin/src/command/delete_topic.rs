@@ -25,60 +25,50 @@ pub(crate) const COMMAND: Command = command! {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let topic = call.given.value("t").unwrap_or_default();
     let cluster = call.given.value("c").unwrap_or_default();
-    let (admin, json) = (call.admin, call.given.has("json"));
+    let admin = call.admin;
     let leaders = clusters::leaders(admin, cluster).await?;
-    let (brokers, name_servers) = (
-        &leaders.addresses,
-        admin.instance().name_servers().addresses(),
-    );
+    let brokers = &leaders.addresses;
+    let name_servers = admin.instance().name_servers().addresses();
     let changes = [naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic)];
     let mut rollout = Rollout::begin(admin, brokers, &changes, name_servers).await?;
     let what = format!("deletion of topic {topic} and its messages");
-    let delete = |address| delete_in_turn(admin, address, &changes[0]);
-    let (done, responses): (Vec<_>, Vec<_>) = rollout
-        .each(&what, brokers, delete)
-        .await
-        .into_iter()
-        .unzip();
-    // RocketMQ and earlier versions do not count.
-    let counted = |it: &RemotingCommand| it.ext_fields.get(PURGED_FIELD)?.parse::<u64>().ok();
-    let counts = Vec::from_iter(responses.iter().map(counted));
+    let delete = |address| delete_in_turn(admin, address, topic);
+    let done = rollout.each(&what, brokers, delete).await;
     if done.is_empty() {
         return rollout.finish_at(&leaders);
     }
     let is_unrouted = delete_route(&mut rollout, admin, cluster, topic).await;
-    if !json && done.len() == brokers.len() {
-        writeln!(
-            call.out,
+    let mut lines = Vec::new();
+    if done.len() == brokers.len() {
+        lines.push(format!(
             "delete topic [{topic}] from cluster [{cluster}] success."
-        )?;
+        ));
     }
-    let total: Option<u64> = counts.iter().copied().sum();
-    if !call
-        .json(|| json!({"topic": topic, "cluster": cluster, "brokers": done, "deleted": total}))?
-    {
-        if is_unrouted {
-            writeln!(call.out, "delete topic [{topic}] from NameServer success.")?;
-        }
-        for (address, count) in done.iter().zip(counts) {
-            if let Some(count) = count {
-                writeln!(
-                    call.out,
-                    "removed {count} message(s) of topic {topic} at {address}"
-                )?;
-            }
-        }
+    if is_unrouted {
+        lines.push(format!("delete topic [{topic}] from NameServer success."));
     }
+    for (address, count) in &done {
+        lines.extend(
+            count.map(|it| format!("removed {it} message(s) of topic {topic} at {address}")),
+        );
+    }
+    let total: Option<u64> = done.iter().map(|(_, count)| *count).sum();
+    let done = Vec::from_iter(done.into_iter().map(|(address, _)| address));
+    let json = || json!({"topic": topic, "cluster": cluster, "brokers": done, "deleted": total});
+    call.print_lines(json, lines)?;
     rollout.finish_at(&leaders)
 }
 
 /// Repeats a deletion while an earlier deletion or reset keeps the broker from beginning it. The
 /// broker waits a few seconds each time, and no longer, so that it never acts after a timeout.
+///
+/// Returns the number of its messages. RocketMQ and earlier versions do not count.
 pub(super) async fn delete_in_turn(
     admin: &Admin,
     address: &str,
-    request: &RemotingCommand,
-) -> raftmq_client::Result<RemotingCommand> {
+    topic: &str,
+) -> raftmq_client::Result<Option<u64>> {
+    let request = naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic);
     let began = Instant::now();
     loop {
         match admin.invoke(address, request.clone(), DELETED_WITHIN).await {
@@ -87,9 +77,14 @@ pub(super) async fn delete_in_turn(
                     .to_string()
                     .contains("another offset reset is in progress")
                     && began.elapsed() < TURN_WITHIN => {}
-            outcome => return outcome,
+            outcome => return Ok(purged(&outcome?)),
         }
     }
+}
+
+/// The number of messages that a response reports as removed.
+pub(super) fn purged(response: &RemotingCommand) -> Option<u64> {
+    response.ext_fields.get(PURGED_FIELD)?.parse().ok()
 }
 
 /// Returns whether every nameserver has deleted the route.

@@ -292,24 +292,15 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         };
         all.messages.push((String::new(), missing));
     }
-    if !call.json(|| all.json())? {
-        for line in all
-            .messages
-            .iter()
-            .flat_map(message_lines)
-            .chain(all.lines())
-        {
-            writeln!(call.out, "{line}")?;
-        }
-        if key.is_none() && all.problems.is_empty() {
-            let scope = if all.unchecked.is_empty() {
-                ""
-            } else {
-                " in what was checked"
-            };
-            writeln!(call.out, "no problem was found{scope}")?;
-        }
+    let mut lines = Vec::from_iter(all.messages.iter().flat_map(message_lines));
+    lines.extend(all.lines());
+    if key.is_none() && all.problems.is_empty() {
+        lines.push(match all.unchecked.is_empty() {
+            true => "no problem was found".to_owned(),
+            false => "no problem was found in what was checked".to_owned(),
+        });
     }
+    call.print_lines(|| all.json(), lines)?;
     ensure!(
         all.problems.is_empty(),
         "{} problem(s) were found",

@@ -48,12 +48,13 @@ pub(super) async fn submit(
     let update = |address| invoke(admin, address, change.clone());
     let what = format!("update of the {kind}s");
     let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
-    if !call.json(|| json!({"brokers": addresses, format!("{kind}s"): names}))? {
-        for address in &addresses {
-            let done = format!("submit batch of {kind} config to {address} success");
-            writeln!(call.out, "{done}, please check the result later.")?;
-        }
-    }
+    let lines = addresses.iter().map(|address| {
+        format!(
+            "submit batch of {kind} config to {address} success, please check the result later."
+        )
+    });
+    let json = || json!({"brokers": addresses, format!("{kind}s"): names});
+    call.print_lines(json, lines)?;
     rollout.finish_at(&leaders)
 }
 

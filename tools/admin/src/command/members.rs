@@ -8,7 +8,8 @@ use raftmq_proto::header::RaftChangeMembersRequestHeader;
 use raftmq_proto::units::Unit;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters, member_id, regions};
+use super::clusters::{self, GROUP, MEMBER};
+use super::{Call, Command, member_id, regions};
 use crate::options::{Need, Opt};
 
 const ID: Opt = Opt::value("i", "memberId", Need::Required, "the member, such as n3");
@@ -23,74 +24,43 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Entries by which a new member may be behind when it gets the vote.
 const CLOSE: u64 = 500;
 
-const fn command(
-    name: &'static str,
-    class: &'static str,
-    description: &'static str,
-    own_options: &'static [Opt],
-    run: for<'a> fn(Call<'a>) -> Running<'a>,
-) -> Command {
-    Command {
-        name,
-        class,
-        description,
-        own_options,
-        run,
-    }
-}
-
 /// In the order in which they are used.
 pub(crate) const COMMANDS: [Command; 6] = [
-    command(
-        "memberStatus",
-        "MemberStatusCommand",
+    command! {
+        "memberStatus" as "MemberStatusCommand" => status,
         "List a broker group's members and their replication progress.",
-        &[clusters::MEMBER, clusters::GROUP],
-        |call| Box::pin(status(call)),
-    ),
-    command(
-        "addMember",
-        "AddMemberCommand",
+        use MEMBER, use GROUP,
+    },
+    command! {
+        "addMember" as "AddMemberCommand" => change("add"),
         "Add a member, started with raftJoin=true, to a broker group as a learner.",
-        &[clusters::MEMBER, clusters::GROUP, ID, ADDRESS],
-        |call| Box::pin(change(call, "add")),
-    ),
-    command(
-        "promoteMember",
-        "PromoteMemberCommand",
+        use MEMBER, use GROUP, use ID, use ADDRESS,
+    },
+    command! {
+        "promoteMember" as "PromoteMemberCommand" => change("promote"),
         "Promote a learner that has caught up to a voter.",
-        &[clusters::MEMBER, clusters::GROUP, ID, ACROSS],
-        |call| Box::pin(change(call, "promote")),
-    ),
-    command(
-        "removeMember",
-        "RemoveMemberCommand",
+        use MEMBER, use GROUP, use ID, use ACROSS,
+    },
+    command! {
+        "removeMember" as "RemoveMemberCommand" => change("remove"),
         "Remove a member from its broker group.",
-        &[clusters::MEMBER, clusters::GROUP, ID],
-        |call| Box::pin(change(call, "remove")),
-    ),
-    command(
-        "replaceMember",
-        "ReplaceMemberCommand",
+        use MEMBER, use GROUP, use ID,
+    },
+    command! {
+        "replaceMember" as "ReplaceMemberCommand" => replace,
         "Replace a failed member with a new one, started with raftJoin=true.",
-        options! {
-            use clusters::MEMBER,
-            use clusters::GROUP,
-            "i" "memberId" Required "the failed member, such as n1",
-            "r" "replacement" Required "the new member, such as n3",
-            "a" "address" Optional "the new member's Raft address, unless it is already a learner",
-            "t" "timeoutSeconds" Optional "time limit for catching up, in seconds (default: 600)",
-            use ACROSS,
-        },
-        |call| Box::pin(replace(call)),
-    ),
-    command(
-        "updateMember",
-        "UpdateMemberCommand",
+        use MEMBER, use GROUP,
+        "i" "memberId" Required "the failed member, such as n1",
+        "r" "replacement" Required "the new member, such as n3",
+        "a" "address" Optional "the new member's Raft address, unless it is already a learner",
+        "t" "timeoutSeconds" Optional "time limit for catching up, in seconds (default: 600)",
+        use ACROSS,
+    },
+    command! {
+        "updateMember" as "UpdateMemberCommand" => change("move"),
         "Change a member's address.",
-        &[clusters::MEMBER, clusters::GROUP, ID, ADDRESS],
-        |call| Box::pin(change(call, "move")),
-    ),
+        use MEMBER, use GROUP, use ID, use ADDRESS,
+    },
 ];
 
 async fn status(call: Call<'_>) -> anyhow::Result<()> {

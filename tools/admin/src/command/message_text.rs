@@ -1,7 +1,6 @@
 //! How a found message is shown (RocketMQ: `QueryMsgByIdSubCommand.printMsg`).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use raftmq_client::MessageExt;
@@ -9,6 +8,7 @@ use raftmq_client::local_time::LocalTime;
 use serde_json::{Value, json};
 
 use super::new_file;
+use crate::text::java_map;
 
 /// Folder in which RocketMQ's tools save message bodies.
 const BODIES: &str = "/tmp/rocketmq/msgbodys";
@@ -96,7 +96,8 @@ pub(crate) fn fields(message: &MessageExt, body: &str) -> String {
         ("Born Host:", message.born_host.to_string()),
         ("Store Host:", message.store_host.to_string()),
         ("System Flag:", message.sys_flag.to_string()),
-        ("Properties:", properties(&message.properties)),
+        // Sorted by name: Java's order is that of its hashes.
+        ("Properties:", java_map(&message.properties)),
         ("Message Body Path:", body.to_owned()),
     ];
     rows.map(|(label, value)| row(label, &value)).concat()
@@ -114,15 +115,6 @@ pub(crate) fn with_id(message: &MessageExt, body: &str, charset: Option<Charset>
 
 fn row(label: &str, value: &str) -> String {
     format!("{label:<20} {}\n", visible(value))
-}
-
-/// Properties as Java prints a map, but sorted by name: Java's order is that of its hashes.
-fn properties(properties: &BTreeMap<String, String>) -> String {
-    let pairs: Vec<String> = properties
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
-    format!("{{{}}}", pairs.join(", "))
 }
 
 /// Messages as a JSON array.

@@ -1,14 +1,18 @@
 //! The commands of `mqadmin`. Each module holds one: its options, what it asks and how it prints.
 
-/// Declares a command: its name, its class, its function, its description and its options.
+/// Declares a command: its name, its class, its function with any arguments after the [`Call`], its
+/// description and its options.
 macro_rules! command {
-    ($name:literal as $class:literal => $run:path, $description:literal, $($options:tt)*) => {
+    (
+        $name:literal as $class:literal => $run:ident $(($($argument:expr),*))?,
+        $description:literal, $($options:tt)*
+    ) => {
         $crate::command::Command {
             name: $name,
             class: $class,
             description: $description,
             own_options: options! { $($options)* },
-            run: |call| Box::pin($run(call)),
+            run: |call| Box::pin($run(call $($(, $argument)*)?)),
         }
     };
 }
@@ -59,7 +63,7 @@ pub mod tracks;
 mod transfer_leader;
 mod update_topic;
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::future::Future;
 use std::io::Write;
 use std::pin::Pin;
@@ -67,19 +71,14 @@ use std::pin::Pin;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use raftmq_client::{Admin, Error};
+use serde_json::Value;
 
-use crate::options::{COMMON, Given, Need, Opt};
+use crate::options::{COMMON, Given, Opt};
 pub use lite::LiteTopics;
 pub use messages::traces_as_json;
 
 /// An option that RaftMQ adds to every command.
-const JSON: Opt = Opt {
-    short: "",
-    long: "json",
-    takes_value: false,
-    description: "Print JSON instead of a table",
-    need: Need::Optional,
-};
+const JSON: Opt = Opt::flag("", "json", "Print JSON instead of a table");
 
 /// One command.
 #[derive(Clone, Copy)]
@@ -104,15 +103,38 @@ pub(crate) struct Call<'a> {
 
 impl Call<'_> {
     /// Prints the value as JSON and tells whether JSON was asked for.
-    pub(crate) fn json(
-        &mut self,
-        make: impl FnOnce() -> serde_json::Value,
-    ) -> anyhow::Result<bool> {
+    pub(crate) fn json(&mut self, make: impl FnOnce() -> Value) -> anyhow::Result<bool> {
         if !self.given.has("json") {
             return Ok(false);
         }
         writeln!(self.out, "{:#}", make())?;
         Ok(true)
+    }
+
+    /// Prints the value if JSON was asked for, or else the text.
+    fn print(&mut self, json: impl FnOnce() -> Value, text: &str) -> anyhow::Result<()> {
+        if !self.json(json)? {
+            write!(self.out, "{text}")?;
+        }
+        Ok(())
+    }
+
+    /// Prints the value if JSON was asked for, or else the lines.
+    fn print_lines(
+        &mut self,
+        json: impl FnOnce() -> Value,
+        lines: impl IntoIterator<Item: Display>,
+    ) -> anyhow::Result<()> {
+        self.json(json)?;
+        lines.into_iter().try_for_each(|line| self.note(line))
+    }
+
+    /// Prints a line, unless JSON was asked for.
+    fn note(&mut self, line: impl Display) -> anyhow::Result<()> {
+        if !self.given.has("json") {
+            writeln!(self.out, "{line}")?;
+        }
+        Ok(())
     }
 }
 
@@ -145,6 +167,7 @@ pub fn all() -> Vec<Command> {
     all.extend(messages::COMMANDS);
     all.extend(live::COMMANDS);
     all.extend(servers::COMMANDS);
+    all.extend(servers::not_here::COMMANDS);
     all.extend(lite::COMMANDS);
     all.extend(access::COMMANDS);
     all.extend(members::COMMANDS);
@@ -170,6 +193,12 @@ pub const BUILT_IN: [(&str, &str); 2] = [
         "List the commands, or explain the one that follows.",
     ),
 ];
+
+/// The names and descriptions of all commands, then those of [`BUILT_IN`].
+pub(crate) fn described() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let commands = all().into_iter().map(|it| (it.name, it.description));
+    commands.chain(BUILT_IN)
+}
 
 /// The command of this name.
 #[must_use]
@@ -225,11 +254,7 @@ impl Command {
 #[must_use]
 pub fn overview() -> String {
     let mut text = "The most commonly used mqadmin commands are:\n".to_owned();
-    let commands = all();
-    let described = commands
-        .iter()
-        .map(|command| (command.name, command.description));
-    for (name, description) in described.chain(BUILT_IN) {
+    for (name, description) in described() {
         // Writing to a String cannot fail.
         let _ignored: std::fmt::Result = writeln!(text, "   {name:<35} {description}");
     }
@@ -254,6 +279,20 @@ pub(crate) async fn concurrently<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
     }
     results.sort_by_key(|(nth, _)| *nth);
     results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// The results of the queries that have succeeded, and the first failure.
+fn gathered<T>(
+    outcomes: impl IntoIterator<Item = anyhow::Result<T>>,
+) -> (Vec<T>, anyhow::Result<()>) {
+    let (mut found, mut first_failure) = (Vec::new(), Ok(()));
+    for outcome in outcomes {
+        match outcome {
+            Ok(result) => found.push(result),
+            Err(error) => first_failure = first_failure.and(Err(error)),
+        }
+    }
+    (found, first_failure)
 }
 
 /// A member's id as confs spell it, `n1`, or the number alone.

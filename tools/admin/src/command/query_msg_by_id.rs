@@ -16,6 +16,8 @@ use crate::options::Given;
 
 /// How far back a unique key is looked for, as in RocketMQ.
 const UNIQUE_KEY_DAYS: i64 = 3;
+/// Most messages of one unique key that are looked at, as in RocketMQ.
+const UNIQUE_KEY_MAX: i32 = 32;
 
 pub(crate) const COMMAND: Command = command! {
     "queryMsgById" as "QueryMsgByIdSubCommand" => run,
@@ -45,12 +47,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         let mut results = Vec::new();
         for (_, message) in &messages {
             let result = consume_directly(call.admin, group, client_id, message).await?;
-            if !given.has("json") {
-                writeln!(call.out, "{}", result_text(&result))?;
-            }
+            call.note(result_text(&result))?;
             results.push(result);
         }
-        call.json(|| results.iter().map(result_as_json).collect())?;
+        call.json(|| json!(results))?;
         return Ok(());
     }
     if given.truth("s") {
@@ -62,9 +62,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 anyhow::bail!("the body of message {id} cannot be decompressed");
             }
             let result = producer.send(again(message)).await?;
-            if !given.has("json") {
-                writeln!(call.out, "prepare resend msg. originalMsgId={id}{result}")?;
-            }
+            call.note(format!("prepare resend msg. originalMsgId={id}{result}"))?;
             results.push(result);
         }
         call.json(|| results.iter().map(sent_as_json).collect())?;
@@ -153,10 +151,6 @@ pub(super) fn result_text(result: &ConsumeMessageDirectlyResult) -> String {
     )
 }
 
-pub(super) fn result_as_json(result: &ConsumeMessageDirectlyResult) -> Value {
-    json!(result)
-}
-
 /// Finds a message by its id. An id of 32 digits may be an offset message id or a unique key: it is
 /// an offset message id if there is a broker at the address in it.
 async fn find(
@@ -176,18 +170,28 @@ async fn find(
         }
     }
     let since = now_ms() - UNIQUE_KEY_DAYS * 24 * 3_600_000;
+    let found = by_unique_key(admin, topic, id, since, cluster).await?;
+    let first = found.into_iter().next();
+    first.ok_or_else(|| anyhow::anyhow!("Message not found!"))
+}
+
+pub(super) async fn by_unique_key(
+    admin: &Admin,
+    topic: &str,
+    key: &str,
+    begin_ms: i64,
+    cluster: Option<&str>,
+) -> raftmq_client::Result<Vec<MessageExt>> {
     let query = KeyQuery {
         topic: topic.to_owned(),
-        key: id.to_owned(),
+        key: key.to_owned(),
         is_unique: true,
-        max: 32,
-        begin_ms: since,
+        max: UNIQUE_KEY_MAX,
+        begin_ms,
         end_ms: i64::MAX,
         cluster: cluster.map(ToOwned::to_owned),
     };
-    let found = admin.messages_by_key(&query).await?;
-    let first = found.into_iter().next();
-    first.ok_or_else(|| anyhow::anyhow!("Message not found!"))
+    admin.messages_by_key(&query).await
 }
 
 /// Prints a message and who has consumed it.

@@ -44,10 +44,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         cluster: given.value("c").map(ToOwned::to_owned),
     };
     let messages = call.admin.messages_by_key(&query).await?;
-    if !call.json(|| message_text::list_as_json(&messages))? {
-        write!(call.out, "{}", table(&messages))?;
-    }
-    Ok(())
+    call.print(|| message_text::list_as_json(&messages), &table(&messages))
 }
 
 fn table(messages: &[MessageExt]) -> String {

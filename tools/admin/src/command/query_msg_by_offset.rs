@@ -3,6 +3,7 @@
 use raftmq_client::{MessageQueue, PullStatus};
 
 use super::message_text::{self, Charset};
+use super::messages::add_bounds;
 use super::{Call, Command, query_msg_by_id};
 
 pub(crate) const COMMAND: Command = command! {
@@ -29,15 +30,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         pulled.status != PullStatus::NoMatchedMessage || pulled.next_offset != offset,
         "the broker is still fetching this message from its archive; repeat the command"
     );
-    // RocketMQ's client adds these properties to each message that it pulls.
-    let bounds = [
-        ("MIN_OFFSET", pulled.min_offset),
-        ("MAX_OFFSET", pulled.max_offset),
-    ];
-    for message in &mut pulled.messages {
-        let bounds = bounds.map(|(name, offset)| (name.to_owned(), offset.to_string()));
-        message.properties.extend(bounds);
-    }
+    add_bounds(&mut pulled);
     // As in RocketMQ, nothing is printed if there is no message.
     let message = match pulled.status {
         PullStatus::Found => pulled.messages.first(),

@@ -1,12 +1,9 @@
 //! `queryMsgByUniqueKey`: the message that a producer gave this id. Prints it or has a consumer consume it.
 
-use raftmq_client::{KeyQuery, MessageExt};
+use serde_json::json;
 
 use super::query_msg_by_key::ROUTE_CLUSTER;
 use super::{Call, Command, message_text, query_msg_by_id, tracks};
-
-/// Most messages of one unique key that are looked at, as in RocketMQ.
-const MAX: i32 = 32;
 
 pub(crate) const COMMAND: Command = command! {
     "queryMsgByUniqueKey" as "QueryMsgByUniqueKeySubCommand" => run,
@@ -22,16 +19,9 @@ pub(crate) const COMMAND: Command = command! {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let given = call.given;
     let consumer = query_msg_by_id::consumer(given)?;
-    let query = KeyQuery {
-        topic: given.value("t").unwrap_or_default().to_owned(),
-        key: given.value("i").unwrap_or_default().to_owned(),
-        is_unique: true,
-        max: MAX,
-        begin_ms: 0,
-        end_ms: i64::MAX,
-        cluster: given.value("c").map(ToOwned::to_owned),
-    };
-    let mut messages = call.admin.messages_by_key(&query).await?;
+    let (topic, id) = (given.required("t"), given.required("i"));
+    let mut messages =
+        query_msg_by_id::by_unique_key(call.admin, topic, id, 0, given.value("c")).await?;
     messages.sort_by_key(|message| message.store_timestamp);
     if !given.has("a") || consumer.is_some() {
         messages.truncate(1);
@@ -39,23 +29,15 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     if let (Some((group, client_id)), Some(message)) = (consumer, messages.first()) {
         let result = query_msg_by_id::consume_directly(call.admin, group, client_id, message);
         let result = result.await?;
-        if !call.json(|| query_msg_by_id::result_as_json(&result))? {
-            writeln!(call.out, "{}", query_msg_by_id::result_text(&result))?;
-        }
-        return Ok(());
+        return call.print_lines(|| json!(result), [query_msg_by_id::result_text(&result)]);
     }
     if call.json(|| message_text::list_as_json(&messages))? {
         return Ok(());
     }
     for (nth, message) in messages.iter().enumerate() {
-        show(&mut call, message, nth).await?;
+        let body = message_text::save_body(message, nth);
+        write!(call.out, "{}\n\n", message_text::fields(message, &body))?;
+        tracks::show(&mut call, message).await?;
     }
     Ok(())
-}
-
-async fn show(call: &mut Call<'_>, message: &MessageExt, nth: usize) -> anyhow::Result<()> {
-    let body = message_text::save_body(message, nth);
-    let fields = message_text::fields(message, &body);
-    write!(call.out, "{fields}\n\n")?;
-    tracks::show(call, message).await
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::message_text::visible;
 use super::rollout::{Rollout, naming};
-use super::{Call, Command, Running, clusters, concurrently};
+use super::{Call, Command, clusters, concurrently, gathered};
 use crate::options::{Need, Opt};
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(5);
@@ -30,27 +30,23 @@ const fn rate(nth: usize, description: &'static str) -> Opt {
 }
 
 pub(super) const COMMANDS: [Command; 3] = [
-    Command {
-        name: "updateQuota",
-        class: "UpdateQuotaCommand",
-        description: "Limit the rates of a user, topic or consumer group in each broker group.",
-        own_options: &[
-            clusters::MEMBER,
-            clusters::CLUSTER,
-            SUBJECT,
-            rate(0, "messages per second, or none"),
-            rate(1, "bytes per second, such as 10MiB, or none"),
-            rate(2, "messages per second, or none; 0 pauses the consumers"),
-            rate(3, "bytes per second, such as 10MiB, or none"),
-        ],
-        run: |call| -> Running<'_> { Box::pin(change(call, false)) },
+    command! {
+        "updateQuota" as "UpdateQuotaCommand" => change(false),
+        "Limit the rates of a user, topic or consumer group in each broker group.",
+        use clusters::MEMBER,
+        use clusters::CLUSTER,
+        use SUBJECT,
+        use rate(0, "messages per second, or none"),
+        use rate(1, "bytes per second, such as 10MiB, or none"),
+        use rate(2, "messages per second, or none; 0 pauses the consumers"),
+        use rate(3, "bytes per second, such as 10MiB, or none"),
     },
-    Command {
-        name: "deleteQuota",
-        class: "DeleteQuotaCommand",
-        description: "Remove all rates of a quota.",
-        own_options: &[clusters::MEMBER, clusters::CLUSTER, SUBJECT],
-        run: |call| -> Running<'_> { Box::pin(change(call, true)) },
+    command! {
+        "deleteQuota" as "DeleteQuotaCommand" => change(true),
+        "Remove all rates of a quota.",
+        use clusters::MEMBER,
+        use clusters::CLUSTER,
+        use SUBJECT,
     },
     command! {
         "listQuota" as "ListQuotaCommand" => list,
@@ -88,25 +84,14 @@ async fn change(mut call: Call<'_>, deletes: bool) -> anyhow::Result<()> {
     let (leaders, changes) = (clusters::chosen(admin, given).await?, [change]);
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
     let update = |address| admin.invoke(address, changes[0].clone(), RESPOND_WITHIN);
-    let mut done = rollout
-        .each(
-            &format!("change of the quota for {subject}"),
-            &leaders.addresses,
-            update,
-        )
-        .await;
+    let what = format!("change of the quota for {subject}");
+    let mut done = rollout.each(&what, &leaders.addresses, update).await;
     done.retain(|(_, response)| !deletes || response.ext_fields.get(CHANGED_FIELD) == Some("true"));
     let brokers = Vec::from_iter(done.iter().map(|(address, _)| address));
-    if !call.json(|| json!({"subject": subject, "brokers": brokers}))? {
-        let verb = if deletes { "deleted" } else { "updated" };
-        for address in &brokers {
-            writeln!(
-                call.out,
-                "{verb} the quota for {} at {address}",
-                visible(&subject)
-            )?;
-        }
-    }
+    let verb = if deletes { "deleted" } else { "updated" };
+    let line = |address| format!("{verb} the quota for {} at {address}", visible(&subject));
+    let json = || json!({"subject": subject, "brokers": brokers});
+    call.print_lines(json, brokers.iter().map(line))?;
     rollout.finish_at(&leaders)?;
     ensure!(!brokers.is_empty(), "there is no quota for {subject}");
     Ok(())
@@ -125,20 +110,10 @@ async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<Vec<QuotaStatu
 
 async fn list(mut call: Call<'_>) -> anyhow::Result<()> {
     let info = call.admin.cluster_info().await?;
-    let groups = match call.given.value("c") {
-        Some(cluster) => clusters::groups(&info, cluster)?,
-        None => info.broker_addr_table.values().collect(),
-    };
-    let (mut requests, mut quotas, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
-    for group in groups {
-        requests.push(ask(call.admin, group));
-    }
-    for response in concurrently(requests).await {
-        match response {
-            Ok(found) => quotas.extend(found),
-            Err(error) => outcome = outcome.and(Err(error)),
-        }
-    }
+    let groups = clusters::groups_or_all(&info, call.given.value("c"))?;
+    let requests = groups.iter().map(|group| ask(call.admin, group)).collect();
+    let (found, outcome) = gathered(concurrently(requests).await);
+    let mut quotas = Vec::from_iter(found.into_iter().flatten());
     quotas.sort_by(|a, b| a.subject.cmp(&b.subject));
     if !call.json(|| json!(quotas))? {
         let mut line = |subject: &str, group: &str, numbers: &[String]| {

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::live::unchecked::Unchecked;
 use super::message_text::visible;
-use super::{Call, Command, clusters};
+use super::{Call, Command, clusters, gathered};
 use crate::command::findings::{Finding, catalog};
 use crate::options::{Given, Need, Opt};
 
@@ -34,12 +34,8 @@ const fn group(need: Need) -> Opt {
 }
 
 const fn cluster(need: Need) -> Opt {
-    Opt::value(
-        "c",
-        "clusterName",
-        need,
-        "all broker groups of this cluster",
-    )
+    let description = "all broker groups of this cluster";
+    Opt::value("c", "clusterName", need, description)
 }
 
 pub(super) const COMMANDS: [Command; 2] = [
@@ -67,15 +63,12 @@ pub(super) fn chosen<'a>(
     info: &'a ClusterInfo,
     given: &Given,
 ) -> anyhow::Result<Vec<&'a BrokerData>> {
-    match (given.value("g"), given.value("c")) {
-        (Some(name), _) => {
-            let group = info.broker_addr_table.get(name);
-            let unknown = || format!("broker group {name} is not registered at the nameserver");
-            Ok(vec![group.with_context(unknown)?])
-        }
-        (None, Some(cluster)) => clusters::groups(info, cluster),
-        (None, None) => Ok(info.broker_addr_table.values().collect()),
-    }
+    let Some(name) = given.value("g") else {
+        return clusters::groups_or_all(info, given.value("c"));
+    };
+    let unknown = || format!("broker group {name} is not registered at the nameserver");
+    let group = info.broker_addr_table.get(name).with_context(unknown)?;
+    Ok(vec![group])
 }
 
 /// Sends a request to the first member that responds. An earlier version has no regions.
@@ -84,18 +77,11 @@ async fn invoke<'a>(
     addresses: impl Iterator<Item = &'a String>,
     request: &RemotingCommand,
 ) -> anyhow::Result<GroupRegions> {
-    let mut failure = anyhow::anyhow!("it has no member");
-    for address in addresses {
-        match admin.invoke(address, request.clone(), RESPOND_WITHIN).await {
-            Ok(response) => return Ok(from_json(&response.body.to_bytes())?),
-            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
-                return Ok(GroupRegions::default());
-            }
-            Err(error @ Error::Refused { .. }) => return Err(error.into()),
-            Err(error) => failure = error.into(),
-        }
+    let empty = [response::REQUEST_CODE_NOT_SUPPORTED];
+    match clusters::first_response(admin, addresses, request, RESPOND_WITHIN, &empty).await? {
+        (_, Some(response)) => Ok(from_json(&response.body.to_bytes())?),
+        (_, None) => Ok(GroupRegions::default()),
     }
-    Err(failure)
 }
 
 async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<GroupRegions> {
@@ -111,17 +97,8 @@ async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<GroupRegions> 
 
 /// The broker groups that have regions, and the first failure.
 async fn survey(admin: &Admin, groups: &[&BrokerData]) -> (Vec<GroupRegions>, anyhow::Result<()>) {
-    let mut requests = Vec::new();
-    for group in groups {
-        requests.push(ask(admin, group));
-    }
-    let (mut found, mut outcome) = (Vec::new(), Ok(()));
-    for response in join_all(requests).await {
-        match response {
-            Ok(regions) => found.extend((!regions.members.is_empty()).then_some(regions)),
-            Err(error) => outcome = outcome.and(Err(error)),
-        }
-    }
+    let (mut found, outcome) = gathered(join_all(groups.iter().map(|it| ask(admin, it))).await);
+    found.retain(|it| !it.members.is_empty());
     (found, outcome)
 }
 
@@ -280,17 +257,14 @@ fn write(out: &mut dyn Write, groups: &[GroupRegions]) -> anyhow::Result<()> {
                 _ => "learner",
             };
             let seconds = member.lag_ms.map(|ms| format!("{:.1}", ms as f64 / 1000.0));
+            let bytes = member.lag_bytes.map(|it| it.to_string());
             line([
                 &visible(&group.broker_name),
                 &format!("n{}", member.id),
                 &visible(&member.region),
                 role,
                 seconds.as_deref().unwrap_or("-"),
-                member
-                    .lag_bytes
-                    .map(|it| it.to_string())
-                    .as_deref()
-                    .unwrap_or("-"),
+                bytes.as_deref().unwrap_or("-"),
             ])?;
         }
     }
@@ -354,8 +328,9 @@ fn is_absent(group: &GroupRegions, member: &MemberRegion) -> bool {
 
 fn problems(group: &GroupRegions) -> Vec<Finding> {
     let limit = group.lag_max_ms.map_or(LAG_MS_MAX, |it| it.min(LAG_MS_MAX));
+    let name = &group.broker_name;
     let behind = |member: &MemberRegion| {
-        let (name, region) = (&group.broker_name, &member.region);
+        let region = &member.region;
         if is_absent(group, member) {
             return Some(catalog::absent_after_takeover(&member.id, name, region));
         }
@@ -364,23 +339,14 @@ fn problems(group: &GroupRegions) -> Vec<Finding> {
     };
     let clock = |member: &MemberRegion| {
         let seconds = member.wrong_clock_ms? / 1000;
-        Some(catalog::standby_clock(
-            &member.id,
-            &group.broker_name,
-            &seconds,
-        ))
+        Some(catalog::standby_clock(&member.id, name, &seconds))
     };
     let regions = BTreeSet::from_iter(group.members.iter().map(|it| it.region.as_str()));
+    let all = Vec::from_iter(regions.iter().copied()).join(", ");
     let alone = |member: &MemberRegion| {
         let neighbors = group.members.iter().filter(|it| it.region == member.region);
-        (member.is_standby && regions.len() > 2 && neighbors.count() == 1).then(|| {
-            catalog::standby_alone(
-                &member.id,
-                &group.broker_name,
-                &member.region,
-                &Vec::from_iter(regions.iter().copied()).join(", "),
-            )
-        })
+        (member.is_standby && regions.len() > 2 && neighbors.count() == 1)
+            .then(|| catalog::standby_alone(&member.id, name, &member.region, &all))
     };
     let found = group
         .members

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::timeout;
 
 /// A silent broker group must not hold up the update of the others.
 pub(super) const WARNING_WITHIN: Duration = Duration::from_millis(500);
@@ -18,10 +19,10 @@ pub(super) async fn warn_of_resets<'a, T: Serialize, F: Future<Output = anyhow::
     wanted: &T,
     altered: impl Fn(&'a str) -> F,
 ) {
-    let (wanted, mut lookups, mut resets) = (json!(wanted), Vec::new(), BTreeSet::new());
-    for address in addresses {
-        lookups.push(tokio::time::timeout(WARNING_WITHIN, altered(address)));
-    }
+    let (wanted, mut resets) = (json!(wanted), BTreeSet::new());
+    let lookups = addresses
+        .iter()
+        .map(|it| timeout(WARNING_WITHIN, altered(it)));
     for kept in join_all(lookups).await.into_iter().flatten().flatten() {
         for (key, old) in json!(kept).as_object().into_iter().flatten() {
             let new = &wanted[key];

@@ -87,17 +87,18 @@ impl Rollout {
         Ok(Rollout::default())
     }
 
-    /// As [`each`](Self::each), for a step that changes nothing.
-    pub(crate) async fn read<'s, T, F: Future<Output = Result<T>>>(
+    /// As [`each`](Self::each), for a lookup, which changes nothing. Returns the servers that have
+    /// `what`.
+    pub(crate) async fn look_up<'s, T, F: Future<Output = Result<Option<T>>>>(
         &mut self,
         what: &str,
-        servers: &'s std::collections::BTreeSet<String>,
+        servers: &'s BTreeSet<String>,
         query: impl Fn(&'s str) -> F,
     ) -> Vec<(&'s String, T)> {
-        let steps = self.done.len();
-        let responses = self.each(what, servers, query).await;
+        let (steps, what) = (self.done.len(), format!("lookup of {what}"));
+        let responses = self.each(&what, servers, query).await.into_iter();
         self.done.truncate(steps);
-        responses
+        responses.filter_map(|(at, it)| Some((at, it?))).collect()
     }
 
     /// Makes one step at all `servers` concurrently. `what` names it, as in "deletion of topic T".
@@ -109,11 +110,7 @@ impl Rollout {
         change: impl Fn(&'s str) -> F,
     ) -> Vec<(&'s String, T)> {
         let servers = Vec::from_iter(servers);
-        let mut changes = Vec::new();
-        for &address in &servers {
-            changes.push(change(address));
-        }
-        let outcomes = join_all(changes).await;
+        let outcomes = join_all(servers.iter().map(|address| change(address))).await;
         let mut succeeded = Vec::new();
         for (address, outcome) in servers.into_iter().zip(outcomes) {
             match outcome {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::{join_all, select_ok};
 use raftmq_client::{Admin, Error};
 use raftmq_proto::body::{BrokerData, from_json};
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::{request, response::REQUEST_CODE_NOT_SUPPORTED};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::region::{ADDRESSES_FIELD, GroupRegions};
 
@@ -31,14 +31,8 @@ impl Standbys {
         for group in groups.iter().filter(|it| !it.broker_addrs.is_empty()) {
             let request = RemotingCommand::request(request::RAFT_REGION_STATUS)
                 .with_field(ADDRESSES_FIELD, "true");
-            let mut requests = Vec::new();
-            for address in group.broker_addrs.values() {
-                requests.push(Box::pin(admin.invoke(
-                    address,
-                    request.clone(),
-                    RESPOND_WITHIN,
-                )));
-            }
+            let ask = |address| Box::pin(admin.invoke(address, request.clone(), RESPOND_WITHIN));
+            let requests = Vec::from_iter(group.broker_addrs.values().map(String::as_str).map(ask));
             lookups.push(async move { (group, select_ok(requests).await.map(|it| it.0)) });
         }
         for (group, outcome) in join_all(lookups).await {
@@ -46,13 +40,8 @@ impl Standbys {
             let regions: GroupRegions = match outcome {
                 Ok(response) => from_json(&response.body.to_bytes()).unwrap_or_default(),
                 // RocketMQ has no regions, and a silent broker group fails the command anyway.
-                Err(
-                    Error::Refused {
-                        code: response::REQUEST_CODE_NOT_SUPPORTED,
-                        ..
-                    }
-                    | Error::Connection { .. },
-                ) => continue,
+                Err(Error::Connection { .. }) => continue,
+                Err(Error::Refused { code, .. }) if code == REQUEST_CODE_NOT_SUPPORTED => continue,
                 Err(error) => {
                     found.unlisted.push((name.clone(), error));
                     continue;

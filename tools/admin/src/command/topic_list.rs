@@ -1,7 +1,8 @@
 //! `topicList`: the topics the nameservers know, on demand with their clusters and consumer groups.
 
-use raftmq_proto::body::ClusterInfo;
+use raftmq_proto::body::{ClusterInfo, TopicRouteData};
 use raftmq_proto::message::name;
+use serde::Serialize;
 use serde_json::json;
 
 use super::{Call, Command};
@@ -13,22 +14,18 @@ pub(crate) const COMMAND: Command = command! {
     "c" "clusterModel" Flag "clusterModel",
 };
 
+#[derive(Default, Serialize)]
 struct Row {
     cluster: String,
     topic: String,
+    #[serde(rename = "consumerGroups")]
     groups: Vec<String>,
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     if !call.given.has("c") {
         let list = call.admin.topic_list().await?;
-        if call.json(|| json!(list.topic_list))? {
-            return Ok(());
-        }
-        for topic in list.topic_list {
-            writeln!(call.out, "{topic}")?;
-        }
-        return Ok(());
+        return call.print_lines(|| json!(list.topic_list), &list.topic_list);
     }
     let clusters = call.admin.cluster_info().await?;
     let (admin, clusters, mut lookups) = (call.admin, &clusters, Vec::new());
@@ -38,35 +35,20 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         // A topic that is not served right now is listed all the same, as in RocketMQ.
         lookups.push(async move {
-            let (cluster, groups) = match admin.topic_route(&topic).await {
-                Ok(route) => {
-                    let broker = route
-                        .broker_datas
-                        .first()
-                        .map(|broker| broker.broker_name.as_str());
-                    let groups = admin.topic_consumers(&topic).await.unwrap_or_default();
-                    (
-                        cluster_of(clusters, broker),
-                        groups.group_list.into_iter().collect(),
-                    )
-                }
-                Err(_) => (String::new(), Vec::new()),
-            };
-            Row {
-                cluster,
+            let mut row = Row {
                 topic,
-                groups,
+                ..Row::default()
+            };
+            if let Ok(route) = admin.topic_route(&row.topic).await {
+                let groups = admin.topic_consumers(&row.topic).await.unwrap_or_default();
+                row.cluster = cluster_of(clusters, &route).cloned().unwrap_or_default();
+                row.groups = groups.group_list.into_iter().collect();
             }
+            row
         });
     }
     let rows = super::concurrently(lookups).await;
-    let as_json = || {
-        let rows = rows.iter().map(
-            |row| json!({"cluster": row.cluster, "topic": row.topic, "consumerGroups": row.groups}),
-        );
-        rows.collect()
-    };
-    if call.json(as_json)? {
+    if call.json(|| json!(rows))? {
         return Ok(());
     }
     writeln!(
@@ -93,13 +75,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn cluster_of(clusters: &ClusterInfo, broker_name: Option<&str>) -> String {
-    let Some(broker_name) = broker_name else {
-        return String::new();
-    };
+fn cluster_of<'a>(clusters: &'a ClusterInfo, route: &TopicRouteData) -> Option<&'a String> {
+    let broker_name = &route.broker_datas.first()?.broker_name;
     let mut clusters = clusters.cluster_addr_table.iter();
-    let found = clusters.find(|(_, names)| names.contains(broker_name));
-    found
-        .map(|(cluster, _)| cluster.clone())
-        .unwrap_or_default()
+    Some(clusters.find(|(_, names)| names.contains(broker_name))?.0)
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 use super::{Call, Command};
-use crate::text::pretty;
+use crate::text::{java_map, pretty};
 
 pub(crate) const COMMAND: Command = command! {
     "topicRoute" as "TopicRouteSubCommand" => run,
@@ -18,15 +18,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let topic = call.given.value("t").unwrap_or_default();
     let route = call.admin.topic_route(topic).await?;
     let value: Value = serde_json::from_slice(&to_json(&route))?;
-    if call.json(|| value.clone())? {
-        return Ok(());
-    }
-    if call.given.has("l") {
-        write!(call.out, "{}", list(&route))?;
-    } else {
-        writeln!(call.out, "{}", pretty(&value))?;
-    }
-    Ok(())
+    let text = match call.given.has("l") {
+        true => list(&route),
+        false => pretty(&value) + "\n",
+    };
+    call.print(|| value, &text)
 }
 
 fn row(cells: [&str; 6]) -> String {
@@ -57,15 +53,10 @@ fn list(route: &TopicRouteData) -> String {
         };
         read_total += i64::from(queues.read_queue_nums);
         write_total += i64::from(queues.write_queue_nums);
-        let addresses: Vec<String> = broker
-            .broker_addrs
-            .iter()
-            .map(|(id, address)| format!("{id}={address}"))
-            .collect();
         text.push_str(&row([
             &broker.cluster,
             &broker.broker_name,
-            &format!("{{{}}}", addresses.join(", ")),
+            &java_map(&broker.broker_addrs),
             &queues.read_queue_nums.to_string(),
             &queues.write_queue_nums.to_string(),
             &queues.perm.to_string(),

@@ -32,11 +32,7 @@ async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
     if stats.offset_table.is_empty() && routed_by.is_none() {
         anyhow::bail!("Not found the topic stats info");
     }
-    if call.json(|| as_json(&stats))? {
-        return Ok(());
-    }
-    write!(call.out, "{}", table(&stats))?;
-    Ok(())
+    call.print(|| as_json(&stats), &table(&stats))
 }
 
 fn as_json(stats: &TopicStatsTable) -> Value {

@@ -17,19 +17,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let to = call.given.value("i").map(member_id).transpose()?;
     let address = clusters::any_member(call.admin, call.given).await?;
     let done = call.admin.transfer_leader(&address, to).await?;
-    if !call.json(|| json!(done))? {
-        writeln!(
-            call.out,
-            "{:<32} {:<8} {:<8}",
-            "#Broker Name", "#From", "#To"
-        )?;
-        writeln!(
-            call.out,
-            "{:<32} {:<8} {:<8}",
-            done.broker_name,
-            format!("n{}", done.from),
-            format!("n{}", done.to)
-        )?;
-    }
-    Ok(())
+    let row = |name: &str, from: &str, to: &str| format!("{name:<32} {from:<8} {to:<8}");
+    let (from, to) = (format!("n{}", done.from), format!("n{}", done.to));
+    let head = row("#Broker Name", "#From", "#To");
+    call.print_lines(|| json!(done), [head, row(&done.broker_name, &from, &to)])
 }

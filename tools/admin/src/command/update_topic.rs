@@ -13,6 +13,7 @@ use crate::command::dedup::Windows;
 use crate::command::resets::{WARNING_WITHIN, warn_of_resets};
 use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::Given;
+use crate::text::java_map;
 
 pub(crate) const COMMAND: Command = command! {
     "updateTopic" as "UpdateTopicSubCommand" => run,
@@ -59,10 +60,7 @@ pub(super) async fn warn_before(admin: &Admin, addresses: &BTreeSet<String>, con
     let reordering = super::scaling::reordering(admin, addresses, config);
     let moves = super::lite::moves(admin, addresses, config);
     let warnings = tokio::time::timeout(WARNING_WITHIN, join(reordering, moves));
-    let mut counts = Vec::new();
-    for address in addresses {
-        counts.push(hidden(admin, address, config));
-    }
+    let counts = addresses.iter().map(|it| hidden(admin, it, config));
     let (warnings, hidden) = join(warnings, join_all(counts)).await;
     let (reordering, moves) = warnings.unwrap_or_default();
     for warning in moves.or(reordering).iter().chain(hidden.iter().flatten()) {
@@ -93,7 +91,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         call.given,
         TopicConfig::new(call.given.required("t"), 8, perm::READ | perm::WRITE),
     )?;
-    let (admin, json) = (call.admin, call.given.has("json"));
+    let admin = call.admin;
     let to_one = call.given.value("b").map(ToOwned::to_owned);
     let cluster = call.given.value("c").unwrap_or_default().to_owned();
     let leaders = clusters::chosen(admin, call.given).await?;
@@ -148,27 +146,19 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         return rollout.finish_at(&leaders);
     }
     warn_after(admin, &addresses, &config).await;
-    let mut order_line = None;
+    let created = |address| format!("create topic to {address} success.");
+    let mut lines = Vec::from_iter(addresses.iter().map(created));
     if let Some((whole, line)) = order
         && order_conf::set(&mut rollout, admin, topic, Some(&whole)).await
     {
-        order_line = Some(line);
+        // With one broker, RocketMQ prints this line first.
+        let at = if to_one.is_some() { 0 } else { lines.len() };
+        lines.insert(at, line);
     }
-    if json {
-        let config: serde_json::Value = serde_json::from_slice(&to_json(&config))?;
-        call.json(|| serde_json::json!({"brokers": addresses, "topicConfig": config}))?;
-        return rollout.finish_at(&leaders);
-    }
-    for address in addresses.iter().filter(|_| to_one.is_none()) {
-        writeln!(call.out, "create topic to {address} success.")?;
-    }
-    if let Some(line) = order_line {
-        writeln!(call.out, "{line}")?;
-    }
-    if let Some(address) = &to_one {
-        writeln!(call.out, "create topic to {address} success.")?;
-    }
-    writeln!(call.out, "{}", describe(&config))?;
+    lines.push(describe(&config));
+    let config: serde_json::Value = serde_json::from_slice(&to_json(&config))?;
+    let json = || serde_json::json!({"brokers": addresses, "topicConfig": config});
+    call.print_lines(json, lines)?;
     rollout.finish_at(&leaders)
 }
 
@@ -228,14 +218,9 @@ pub(super) fn attributes(text: &str) -> anyhow::Result<BTreeMap<String, String>>
 /// The form in which RocketMQ prints a topic's configuration.
 pub(super) fn describe(config: &TopicConfig) -> String {
     let letter = |bit: i32, letter: char| if config.perm & bit != 0 { letter } else { '-' };
-    let attributes: Vec<String> = config
-        .attributes
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
     format!(
         "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}{}{}, \
-         topicFilterType={}, topicSysFlag={}, order={}, attributes={{{}}}]",
+         topicFilterType={}, topicSysFlag={}, order={}, attributes={}]",
         config.topic_name,
         config.read_queue_nums,
         config.write_queue_nums,
@@ -245,7 +230,7 @@ pub(super) fn describe(config: &TopicConfig) -> String {
         config.topic_filter_type.name(),
         config.topic_sys_flag,
         config.order,
-        attributes.join(", ")
+        java_map(&config.attributes)
     )
 }
 

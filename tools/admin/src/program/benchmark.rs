@@ -19,7 +19,7 @@ use raftmq_proto::units::Unit;
 
 use crate::command::one_line;
 use crate::explain::explain;
-use crate::options::{self, COMMON, Given, Opt};
+use crate::options::{COMMON, Given, Opt};
 use crate::security;
 
 /// The options of `benchmark producer`.
@@ -48,28 +48,15 @@ pub const OPTIONS: [Opt; 12] = [
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments = super::strings(arguments);
     if arguments == ["--version"] {
-        drop(writeln!(
-            io::stdout(),
-            "benchmark {}",
-            env!("CARGO_PKG_VERSION")
-        ));
-        return ExitCode::SUCCESS;
+        return super::version("benchmark");
     }
     let first = arguments.first().map(String::as_str);
     if first != Some("producer") {
         return super::usage("benchmark producer", first);
     }
-    let given = match options::parse(&OPTIONS, &arguments[1..]) {
-        Ok(given) if given.has("h") => {
-            print!("{}", options::help("benchmark producer", &OPTIONS));
-            return ExitCode::SUCCESS;
-        }
+    let given = match super::parse("benchmark producer", &OPTIONS, &arguments[1..]) {
         Ok(given) => given,
-        Err(refused) => {
-            eprintln!("{refused}");
-            eprint!("{}", options::help("benchmark producer", &OPTIONS));
-            return ExitCode::FAILURE;
-        }
+        Err(code) => return code,
     };
     crate::trace_to_stderr();
     let outcome = crate::runtime().and_then(|runtime| runtime.block_on(produce(&given)));
@@ -172,6 +159,11 @@ struct Snapshot {
 }
 
 impl Totals {
+    fn replace_failure(&self, new: Option<Error>) -> Option<Error> {
+        let last = self.last_failure.lock();
+        std::mem::replace(&mut last.unwrap_or_else(PoisonError::into_inner), new)
+    }
+
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             at: Instant::now(),
@@ -287,12 +279,7 @@ async fn produce(given: &Given) -> anyhow::Result<()> {
         histogram.percentile(0.999)
     )?;
     producer.shutdown().await;
-    let failure = totals
-        .last_failure
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .take();
-    match failure {
+    match totals.replace_failure(None) {
         Some(failure) => anyhow::bail!(
             "last failure: {}",
             explain(&failure.into(), &name_servers, &security)
@@ -321,10 +308,7 @@ async fn send(producer: &Producer, message: Message, totals: &Totals, histogram:
             totals
                 .stop
                 .fetch_or(error.is_access_denied(), Ordering::Relaxed);
-            *totals
-                .last_failure
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(error);
+            totals.replace_failure(Some(error));
             // The pause limits the load on a cluster that refuses at once. RocketMQ waits 3 s.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

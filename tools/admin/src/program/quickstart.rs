@@ -17,7 +17,7 @@ use raftmq_proto::units::Unit;
 use tokio::sync::watch;
 
 use crate::explain::explain;
-use crate::options::{self, COMMON, Given, Need, Opt};
+use crate::options::{COMMON, Given, Need, Opt};
 
 const NAME_SERVERS: &str = "127.0.0.1:9876";
 const TOPIC: &str = "TopicTest";
@@ -53,30 +53,15 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments = super::strings(arguments);
     let role = arguments.first().map_or("", String::as_str);
     match role {
-        "--version" => {
-            drop(writeln!(
-                io::stdout(),
-                "quickstart {}",
-                env!("CARGO_PKG_VERSION")
-            ));
-            return ExitCode::SUCCESS;
-        }
+        "--version" => return super::version("quickstart"),
         "producer" | "consumer" => {}
         _ => return super::usage("quickstart producer|consumer", Some(role)),
     }
-    let known = options(role);
-    let given = match options::parse(&known, &arguments[1..]) {
+    let command = format!("quickstart {role}");
+    let given = match super::parse(&command, &options(role), &arguments[1..]) {
         Ok(given) => given,
-        Err(refused) => {
-            eprintln!("{refused}");
-            eprint!("{}", options::help(&format!("quickstart {role}"), &known));
-            return ExitCode::FAILURE;
-        }
+        Err(code) => return code,
     };
-    if given.has("h") {
-        print!("{}", options::help(&format!("quickstart {role}"), &known));
-        return ExitCode::SUCCESS;
-    }
     show_client_warnings();
     let name_servers = crate::name_servers(given.value("n"), NAME_SERVERS);
     let mut security = Security::new();

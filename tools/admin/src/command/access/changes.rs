@@ -10,7 +10,7 @@ use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::{Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, list, request_of};
-use crate::command::rollout::{Rollout, servers};
+use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::Need::{Optional, Required};
 use crate::options::{Given, Opt};
 
@@ -71,12 +71,9 @@ changes! {
 const PASSWORD: &str = "the password; - reads it from standard input";
 const USER_TYPE: Opt = Opt::value("t", "userType", Optional, "Normal or Super");
 const RESOURCES: Opt = Opt::value("r", "resources", Required, "eg: Topic:orders,Group:shop-*");
-const ACTIONS: Opt = Opt::value(
-    "a",
-    "actions",
-    Required,
-    "some of Pub,Sub,Create,Update,Delete,Get,List, or All",
-);
+const ACTIONS: Opt = option! {
+    "a" "actions" Required "some of Pub,Sub,Create,Update,Delete,Get,List, or All"
+};
 const SOURCE_IPS: Opt = Opt::value("i", "sourceIp", Optional, "eg: 10.0.0.0/8,192.168.0.1");
 const DECISION: Opt = Opt::value("d", "decision", Required, "Allow or Deny");
 const ACCESS_KEY: Opt = Opt::value("a", "accessKey", Required, "the account's name");
@@ -114,14 +111,9 @@ async fn run(
         Ok(())
     };
     let done = servers(rollout.each("the change", &leaders.addresses, send).await);
-    if !call.json(|| json!({"brokers": done}))? {
-        for address in &done {
-            writeln!(call.out, "{done_text} {address} success.")?;
-        }
-        if let Some(summary) = change.summary.filter(|_| !done.is_empty()) {
-            writeln!(call.out, "{summary}")?;
-        }
-    }
+    let lines = done.iter().map(|it| format!("{done_text} {it} success."));
+    let summary = change.summary.filter(|_| !done.is_empty());
+    call.print_lines(|| json!({"brokers": done}), lines.chain(summary))?;
     rollout.finish_at(&leaders)
 }
 
@@ -147,13 +139,11 @@ pub(crate) fn password(given: &Given, option: &str) -> anyhow::Result<Option<Str
 }
 
 pub(super) fn user_request(code: i32, user: &UserInfo) -> RemotingCommand {
-    let request = RemotingCommand::request(code).with_field("username", &user.username);
-    request.with_body(user.to_json())
+    naming(code, "username", &user.username).with_body(user.to_json())
 }
 
 pub(super) fn acl_request(code: i32, acl: &AclInfo) -> RemotingCommand {
-    let request = RemotingCommand::request(code).with_field("subject", &acl.subject);
-    request.with_body(acl.to_json())
+    naming(code, "subject", &acl.subject).with_body(acl.to_json())
 }
 
 fn user(code: i32, given: &Given) -> anyhow::Result<Change> {

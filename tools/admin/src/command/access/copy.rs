@@ -12,9 +12,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::changes::{acl_request, user_request};
-use super::{Call, Command, Running, TIMEOUT, fetch, list};
+use super::{Call, Command, TIMEOUT, fetch, list};
 use crate::command::message_text::visible;
-use crate::options::Need::{Optional, Required};
+use crate::options::Need::Required;
 use crate::options::Opt;
 
 const PASSWORDS_BYTES_MAX: u64 = 16 << 20;
@@ -22,23 +22,15 @@ const PASSWORDS_BYTES_MAX: u64 = 16 << 20;
 const FROM: Opt = Opt::value("f", "fromBroker", Required, "address of the source broker");
 const TO: Opt = Opt::value("t", "toBroker", Required, "address of the target broker");
 
-pub(super) const COPY_USER: Command = Command {
-    name: "copyUser",
-    class: "CopyUsersSubCommand",
-    description: "Copy user to cluster. Users that the target lacks need --passwords.",
-    own_options: &[
-        FROM,
-        TO,
-        Opt::value("u", "usernames", Optional, "only these, eg: alice,bob"),
-        Opt::value(
-            "",
-            "passwords",
-            Optional,
-            "file with lines NAME=PASSWORD, or - for standard input. RaftMQ never returns \
-             passwords, so for other users only type and status are copied",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(copy_users(call)) },
+pub(super) const COPY_USER: Command = command! {
+    "copyUser" as "CopyUsersSubCommand" => copy_users,
+    "Copy user to cluster. Users that the target lacks need --passwords.",
+    use FROM,
+    use TO,
+    "u" "usernames" Optional "only these, eg: alice,bob",
+    "" "passwords" Optional
+        "file with lines NAME=PASSWORD, or - for standard input. RaftMQ never returns \
+         passwords, so for other users only type and status are copied",
 };
 
 pub(super) const COPY_ACL: Command = command! {
@@ -46,7 +38,7 @@ pub(super) const COPY_ACL: Command = command! {
     "Copy acl to cluster.",
     use FROM,
     use TO,
-    use Opt::value("s", "subjects", Optional, "only these, eg: User:alice"),
+    "s" "subjects" Optional "only these, eg: User:alice",
 };
 
 fn get_user(name: &str) -> RemotingCommand {
@@ -77,19 +69,12 @@ async fn source<T: DeserializeOwned>(
     Ok(all)
 }
 
-fn report(call: &mut Call<'_>, kind: &str, name: &str) -> io::Result<()> {
-    let (from, to, name) = (
-        call.given.required("f"),
-        call.given.required("t"),
-        visible(name),
-    );
-    match call.given.has("json") {
-        true => Ok(()),
-        false => writeln!(
-            call.out,
-            "copy {kind} of {name} from {from} to {to} success."
-        ),
-    }
+fn report(call: &mut Call<'_>, kind: &str, name: &str) -> anyhow::Result<()> {
+    let [from, to] = ["f", "t"].map(|it| call.given.required(it));
+    let name = visible(name);
+    call.note(format!(
+        "copy {kind} of {name} from {from} to {to} success."
+    ))
 }
 
 async fn copy_users(mut call: Call<'_>) -> anyhow::Result<()> {

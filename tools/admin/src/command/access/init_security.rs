@@ -11,10 +11,8 @@ use raftmq_proto::signature::Credentials;
 use raftmq_tls::generate::Authority;
 use serde_json::json;
 
-use super::{Call, Command, Running, init_texts as texts, list};
+use super::{Call, Command, init_texts as texts, list};
 use crate::command::new_file;
-use crate::options::Need::{Optional, Required};
-use crate::options::Opt;
 use crate::security::TOOLS_FILE;
 
 const VALID_FOR: Duration = Duration::from_secs(730 * 86_400);
@@ -33,42 +31,20 @@ const RESERVED: [&str; 7] = [
     ALT_NAMES_FILE,
 ];
 
-pub(super) const COMMAND: Command = Command {
-    name: "initSecurity",
-    class: "InitSecurityCommand",
-    description: "Generate CAs, certificates, a first admin and the config lines that use them.",
-    own_options: options! {
-        use Opt::value(
-            "d",
-            "dir",
-            Required,
-            "where to write; a rerun adds what is missing, and keeps CAs and passwords",
-        ),
-        use Opt::value(
-            "",
-            "hosts",
-            Optional,
-            "names or IP addresses of brokers and nameservers that clients connect to, eg: \
-             mq1,10.0.0.2; default: those already in the directory",
-        ),
-        use Opt::value(
-            "",
-            "alt-names",
-            Optional,
-            "further names for every new certificate, such as a load balancer's",
-        ),
-        use Opt::value(
-            "",
-            "install-dir",
-            Optional,
-            "where each host's directory will be on its host; default: where it is written",
-        ),
-        "" "renew" Flag "reissue the hosts' certificates, for two years",
-    },
-    run: |call| -> Running<'_> { Box::pin(async { run(call) }) },
+pub(super) const COMMAND: Command = command! {
+    "initSecurity" as "InitSecurityCommand" => run,
+    "Generate CAs, certificates, a first admin and the config lines that use them.",
+    "d" "dir" Required "where to write; a rerun adds what is missing, and keeps CAs and passwords",
+    "" "hosts" Optional
+        "names or IP addresses of brokers and nameservers that clients connect to, eg: \
+         mq1,10.0.0.2; default: those already in the directory",
+    "" "alt-names" Optional "further names for every new certificate, such as a load balancer's",
+    "" "install-dir" Optional
+        "where each host's directory will be on its host; default: where it is written",
+    "" "renew" Flag "reissue the hosts' certificates, for two years",
 };
 
-fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let given = call.given;
     let root: PathBuf = std::path::absolute(given.required("d"))
         .context("option -d")?
@@ -139,23 +115,14 @@ fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
 
     let written = directory.written;
-    if call.json(|| json!({"directory": root, "hosts": hosts, "written": written}))? {
-        return Ok(());
-    }
-    let count = written.len();
-    writeln!(
-        call.out,
-        "Wrote {count} files in {root} for {}.",
-        hosts.join(", ")
-    )?;
+    let (count, names) = (written.len(), hosts.join(", "));
+    let mut text = format!("Wrote {count} files in {root} for {names}.\n");
     if directory.is_in_use && !renew {
-        writeln!(
-            call.out,
-            "Existing certificates were kept; --renew reissues them."
-        )?;
+        text += "Existing certificates were kept; --renew reissues them.\n";
     }
-    let steps = texts::next_steps(root, install, renew && directory.is_in_use);
-    Ok(call.out.write_all(steps.as_bytes())?)
+    text += &texts::next_steps(root, install, renew && directory.is_in_use);
+    let json = || json!({"directory": root, "hosts": hosts, "written": written});
+    call.print(json, &text)
 }
 
 fn existing_hosts(root: &str) -> Vec<String> {

@@ -11,10 +11,10 @@ use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::{Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, objects, request_of};
-use crate::command::clusters::{Done, Leaders};
+use crate::command::clusters::Done;
 use crate::command::message_text::visible;
 use crate::options::Need::Optional;
-use crate::options::Opt;
+use crate::options::{Given, Opt};
 
 /// Each line: constant, name, RocketMQ's class, description, options, and the function with its
 /// request code and the header fields of the options.
@@ -56,38 +56,31 @@ queries! {
 fn row(call: &mut Call<'_>, widths: &[usize], cells: &[&str]) -> anyhow::Result<()> {
     let cell = |(cell, width): (&&str, &usize)| format!("{:<width$}", visible(cell));
     let cells: Vec<String> = cells.iter().zip(widths).map(cell).collect();
-    note(call, &cells.join("  "))
+    call.note(cells.join("  "))
 }
 
-fn note(call: &mut Call<'_>, line: &str) -> anyhow::Result<()> {
-    if !call.given.has("json") {
-        writeln!(call.out, "{line}")?;
-    }
-    Ok(())
-}
-
-/// The responses of the leaders, and the failures of those that have none.
-async fn ask_all<'l>(
+/// The responses of the chosen leaders, and whether all broker groups have responded.
+async fn ask_all(
     admin: &Admin,
-    leaders: &'l Leaders,
+    given: &Given,
     request: &RemotingCommand,
-) -> (Vec<(&'l String, RemotingCommand)>, Done) {
-    let mut requests = Vec::new();
-    for address in &leaders.addresses {
-        requests.push(admin.invoke(address, request.clone(), TIMEOUT));
-    }
+) -> anyhow::Result<(Vec<(String, RemotingCommand)>, anyhow::Result<()>)> {
+    let leaders = clusters::chosen(admin, given).await?;
+    let requests = leaders.addresses.iter();
+    let requests = requests.map(|it| admin.invoke(it, request.clone(), TIMEOUT));
     let (outcomes, mut done) = (join_all(requests).await, Done::default());
-    let outcomes = leaders.addresses.iter().zip(outcomes);
+    let outcomes = leaders.addresses.iter().cloned().zip(outcomes);
     let responses = outcomes.filter_map(|(address, outcome)| Some((address, done.note(outcome)?)));
-    (responses.collect(), done)
+    let responses = responses.collect();
+    let complete = done.everywhere().and_then(|()| leaders.of_all_groups());
+    Ok((responses, complete))
 }
 
 /// As in RocketMQ, the table has the users of the first broker group that has any.
 async fn users(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()> {
     const WIDTHS: &[usize] = &[16, 22, 22, 22];
-    let leaders = clusters::chosen(call.admin, call.given).await?;
+    let (responses, complete) = ask_all(call.admin, call.given, &request).await?;
     let mut all = BTreeMap::new();
-    let (responses, done) = ask_all(call.admin, &leaders, &request).await;
     for (address, response) in responses {
         let mut users: Vec<UserInfo> = objects(response)?;
         // RocketMQ's brokers send them.
@@ -103,12 +96,11 @@ async fn users(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<(
             row(&mut call, WIDTHS, &[&user.username, "******", kind, status])?;
         }
         if request.code == request::AUTH_LIST_USER && call.given.has("c") {
-            note(&mut call, &format!("get user from {address} success."))?;
+            call.note(format!("get user from {address} success."))?;
         }
     }
     call.json(|| json!(all))?;
-    done.everywhere()?;
-    leaders.of_all_groups()
+    complete
 }
 
 async fn acls(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()> {
@@ -121,9 +113,8 @@ async fn acls(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()
         "#SourceIp",
         "#Decision",
     ];
-    let leaders = clusters::chosen(call.admin, call.given).await?;
+    let (responses, complete) = ask_all(call.admin, call.given, &request).await?;
     let mut all = BTreeMap::new();
-    let (responses, done) = ask_all(call.admin, &leaders, &request).await;
     for (address, response) in responses {
         let acls: Vec<AclInfo> = objects(response)?;
         if !acls.is_empty() {
@@ -147,8 +138,7 @@ async fn acls(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()
         all.insert(address, acls);
     }
     call.json(|| json!(all))?;
-    done.everywhere()?;
-    leaders.of_all_groups()
+    complete
 }
 
 async fn versions(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()> {
@@ -161,13 +151,12 @@ async fn versions(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Resul
         "#AclConfigVersionNum",
         "#AclLastUpdateTime",
     ];
-    let leaders = clusters::chosen(call.admin, call.given).await?;
+    let (responses, complete) = ask_all(call.admin, call.given, &request).await?;
     let of_cluster = call.given.has("c");
     if of_cluster {
         row(&mut call, WIDTHS, &HEAD)?;
     }
     let mut all = BTreeMap::new();
-    let (responses, done) = ask_all(call.admin, &leaders, &request).await;
     for (address, response) in responses {
         let field = |name| response.ext_fields.get(name).unwrap_or_default();
         let files: BTreeMap<String, DataVersion> = match field("allAclFileVersion") {
@@ -188,9 +177,8 @@ async fn versions(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Resul
         all.insert(address, files);
     }
     call.json(|| json!(all))?;
-    done.everywhere()?;
-    leaders.of_all_groups()?;
+    complete?;
     let whose = if of_cluster { "cluster" } else { "broker" };
     let done = format!("get {whose}'s plain access config version success.");
-    note(&mut call, &done)
+    call.note(done)
 }

@@ -102,23 +102,12 @@ async fn version(admin: &Admin, address: &str) -> anyhow::Result<i32> {
 /// What each user of ACL 2.0 may do, by `User:NAME`.
 async fn rights(broker: &Group<'_>) -> anyhow::Result<BTreeMap<String, BTreeSet<String>>> {
     // RocketMQ sends no body for an empty list.
-    let or_empty = |body: Vec<u8>| {
-        if body.is_empty() {
-            b"[]".to_vec()
-        } else {
-            body
-        }
+    let or_empty = |body: Vec<u8>| match body.is_empty() {
+        true => b"[]".to_vec(),
+        false => body,
     };
-    let users = or_empty(
-        broker
-            .call(RemotingCommand::request(request::AUTH_LIST_USER))
-            .await?,
-    );
-    let acls = or_empty(
-        broker
-            .call(RemotingCommand::request(request::AUTH_LIST_ACL))
-            .await?,
-    );
+    let users = or_empty(broker.query(request::AUTH_LIST_USER).await?);
+    let acls = or_empty(broker.query(request::AUTH_LIST_ACL).await?);
     let mut all = BTreeMap::new();
     for user in from_json::<Vec<UserInfo>>(&users)? {
         let traits = [user.user_type, user.user_status].into_iter().flatten();

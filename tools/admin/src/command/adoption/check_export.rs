@@ -64,14 +64,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
 
     let queues: usize = manifest.queues.values().map(|it| it.len()).sum();
-    if !call.json(|| json!({"address": address, "queues": queues, "issues": issues}))? {
-        for issue in issues.iter().take(ISSUES_SHOWN) {
-            writeln!(call.out, "issue: {}", visible(issue))?;
-        }
-        if issues.is_empty() {
-            let text = format!("{address} serves all {queues} exported queues, and accepts sends");
-            writeln!(call.out, "{}", visible(&text))?;
-        }
+    call.json(|| json!({"address": address, "queues": queues, "issues": issues}))?;
+    for issue in issues.iter().take(ISSUES_SHOWN) {
+        call.note(format!("issue: {}", visible(issue)))?;
+    }
+    if issues.is_empty() {
+        let text = format!("{address} serves all {queues} exported queues, and accepts sends");
+        call.note(visible(&text))?;
     }
     ensure!(
         issues.is_empty(),

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::check::{Clients, check};
 use super::sides::{Sides, WITHIN, settings, status_of};
 use super::status::obstacles;
+use crate::command::rollout::naming;
 use crate::command::scaling::Progress;
 use crate::options::Given;
 
@@ -240,16 +241,9 @@ impl<'s, 'a> Driver<'s, 'a> {
                 "another group has the routes by now"
             );
             for namespace in BINDINGS {
-                let delete =
-                    RemotingCommand::request(DELETE_KV_CONFIG).with_field("key", sides.name);
-                sides
-                    .admin
-                    .invoke(
-                        &nameserver,
-                        delete.with_field("namespace", namespace),
-                        WITHIN,
-                    )
-                    .await?;
+                let delete = naming(DELETE_KV_CONFIG, "key", sides.name);
+                let delete = delete.with_field("namespace", namespace);
+                sides.admin.invoke(&nameserver, delete, WITHIN).await?;
             }
         }
         Ok(())

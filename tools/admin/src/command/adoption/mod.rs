@@ -10,7 +10,7 @@ mod status;
 mod verify;
 
 use anyhow::{anyhow, bail, ensure};
-use raftmq_link::adoption::{Change, Stage};
+use raftmq_link::adoption::{Change, Stage, Status};
 use raftmq_proto::units::Unit;
 use raftmq_scaling::split_list;
 use serde_json::json;
@@ -100,31 +100,23 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     };
     change.check().map_err(|why| anyhow!(why))?;
     let mut sides = Sides::find(call.admin, name.trim(), list(given.value("b")), &change).await?;
-    let (value, lines, outcome) = if given.has("verify") {
+    let described = |status: &Status| (json!(status), status::describe(status));
+    let ((value, lines), outcome) = if given.has("verify") {
         let found = verify::compare(&sides, change.mib_per_second).await?;
-        let outcome = found.outcome();
-        (json!(found), found.lines(), outcome)
+        ((json!(found), found.lines()), found.outcome())
     } else if let Some(goal) = goal {
         let outcome = Driver::new(&mut sides, change, given)?.reach(goal).await;
-        (
-            json!(sides.status),
-            status::describe(&sides.status),
-            outcome,
-        )
+        (described(&sides.status), outcome)
     } else if sides.status.row.stage.is_before_cut() {
         let report = check::check(&sides, &change).await?;
         let outcome = match report.issues.len() {
             0 => Ok(()),
             count => Err(anyhow!("{count} issue(s) are in the way of the cut")),
         };
-        (json!(report), check::describe(&sides, &report), outcome)
+        ((json!(report), check::describe(&sides, &report)), outcome)
     } else {
-        (json!(sides.status), status::describe(&sides.status), Ok(()))
+        (described(&sides.status), Ok(()))
     };
-    if !call.json(|| value)? {
-        for line in lines {
-            writeln!(call.out, "{}", visible(&line))?;
-        }
-    }
+    call.print_lines(|| value, lines.iter().map(|line| visible(line)))?;
     outcome
 }

@@ -17,6 +17,7 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 
 use super::list;
+use crate::command::rollout::naming;
 use crate::command::scaling::Group;
 
 pub(super) const WITHIN: Duration = Duration::from_secs(5);
@@ -31,21 +32,11 @@ pub(super) struct Sides<'a> {
     pub(super) sources: BTreeSet<String>,
 }
 
-pub(super) fn about(code: i32, topic: &str) -> RemotingCommand {
-    RemotingCommand::request(code).with_field("topic", topic)
-}
-
 /// The members of the groups with an unfinished adoption, by broker name.
 pub(super) async fn adopters(admin: &Admin) -> anyhow::Result<BTreeMap<String, String>> {
-    let query = RemotingCommand::request(request::GET_KVLIST_BY_NAMESPACE);
-    let mut asked = Vec::new();
-    for address in admin.instance().name_servers().addresses() {
-        asked.push(admin.invoke(
-            address,
-            query.clone().with_field("namespace", ADOPTERS),
-            WITHIN / 2,
-        ));
-    }
+    let query = naming(request::GET_KVLIST_BY_NAMESPACE, "namespace", ADOPTERS);
+    let addresses = admin.instance().name_servers().addresses().iter();
+    let asked = addresses.map(|address| admin.invoke(address, query.clone(), WITHIN / 2));
     let mut all = None::<BTreeMap<_, _>>;
     for outcome in join_all(asked).await {
         let table = match outcome {
@@ -68,18 +59,13 @@ pub(super) fn group_at(admin: &Admin, members: Vec<String>) -> Group<'_> {
 }
 
 pub(super) async fn status_of(group: &Group<'_>) -> anyhow::Result<Status> {
-    let body = group
-        .call(RemotingCommand::request(request::RAFT_ADOPTION_STATUS))
-        .await?;
+    let body = group.query(request::RAFT_ADOPTION_STATUS).await?;
     Ok(serde_json::from_slice(&body)?)
 }
 
 pub(super) async fn settings(admin: &Admin, address: &str) -> anyhow::Result<Settings> {
-    let asked = admin.invoke(
-        address,
-        RemotingCommand::request(request::GET_BROKER_CONFIG),
-        WITHIN,
-    );
+    let request = RemotingCommand::request(request::GET_BROKER_CONFIG);
+    let asked = admin.invoke(address, request, WITHIN);
     Ok(settings_of(&asked.await?.body.to_bytes()))
 }
 
@@ -92,10 +78,7 @@ impl<'a> Sides<'a> {
     ) -> anyhow::Result<Sides<'a>> {
         let registered = admin.cluster_info().await?.broker_addr_table.remove(name);
         let registered = Vec::from_iter(registered.unwrap_or_default().broker_addrs.into_values());
-        let mut asked = Vec::new();
-        for address in &registered {
-            asked.push(settings(admin, address));
-        }
+        let asked = registered.iter().map(|address| settings(admin, address));
         let known = join_all(asked).await.into_iter().flatten().next();
         let are_old = known.map(|it| is_master(&it, name).is_ok());
         if members.is_empty() {
@@ -162,11 +145,8 @@ impl<'a> Sides<'a> {
         let Some(target) = &self.target else {
             return Ok(None);
         };
-        Ok(Some(settings_of(
-            &target
-                .call(RemotingCommand::request(request::GET_BROKER_CONFIG))
-                .await?,
-        )))
+        let body = target.query(request::GET_BROKER_CONFIG).await?;
+        Ok(Some(settings_of(&body)))
     }
 
     /// The nameservers of this command and of both sides, unless they are abandoned.

@@ -44,11 +44,7 @@ pub(super) async fn list(mut call: Call<'_>) -> anyhow::Result<()> {
     if lines.is_empty() {
         lines.push("no adoption is in progress; check a broker with -g".to_owned());
     }
-    if !call.json(|| json!(values))? {
-        for line in lines {
-            writeln!(call.out, "{}", visible(&line))?;
-        }
-    }
+    call.print_lines(|| json!(values), lines.iter().map(|line| visible(line)))?;
     ensure!(silent == 0, "{silent} new group(s) did not respond");
     Ok(())
 }
@@ -62,13 +58,7 @@ pub(super) fn obstacles(status: &Status) -> Vec<String> {
 }
 
 pub(super) fn describe(status: &Status) -> Vec<String> {
-    let Status {
-        broker_name,
-        row,
-        copied,
-        strays,
-        ..
-    } = status;
+    let (row, strays) = (&status.row, status.strays);
     let meaning = match row.stage {
         Stage::Waiting => "the old brokers serve the clients, and the new group may be deleted",
         Stage::Shadow => "the old brokers serve the clients",
@@ -77,13 +67,13 @@ pub(super) fn describe(status: &Status) -> Vec<String> {
         Stage::Finished => "the old brokers may be stopped",
     };
     let mut lines = vec![format!(
-        "{broker_name}: stage {}, {copied} messages copied; {meaning}",
-        row.stage
+        "{}: stage {}, {} messages copied; {meaning}",
+        status.broker_name, row.stage, status.copied
     )];
     if row.cut_ms > 0 {
         lines.push(format!("the cut held requests for {} ms", row.paused_ms));
     }
-    lines.extend((*strays > 0).then(|| format!("note: {}", stray_text(*strays))));
+    lines.extend((strays > 0).then(|| format!("note: {}", stray_text(strays))));
     lines.extend(
         row.abandoned_topics
             .iter()
@@ -113,10 +103,8 @@ pub(crate) async fn findings(admin: &Admin, gaps: &Unchecked) -> (Vec<Finding>, 
                 ..
             }) => {
                 advice.push(catalog::adoption_unfinished(&name, &row.stage.to_string()));
-                issues
-                    .first()
-                    .map(Issue::to_string)
-                    .or_else(|| (strays > 0).then(|| stray_text(strays)))
+                let issue = issues.first().map(Issue::to_string);
+                issue.or_else(|| (strays > 0).then(|| stray_text(strays)))
             }
             Err(error) => Some(format!("{error:#}")),
         };

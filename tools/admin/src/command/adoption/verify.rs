@@ -18,7 +18,8 @@ use raftmq_proto::message::record::records;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::sides::{OldBroker, Sides, WITHIN, about, ranges_of, status_of};
+use super::sides::{OldBroker, Sides, WITHIN, ranges_of, status_of};
+use crate::command::rollout::naming;
 use crate::command::scaling::Progress;
 
 const TOPICS_IN_FLIGHT: usize = 8;
@@ -42,19 +43,11 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn lines(&self) -> Vec<String> {
-        let Comparison {
-            equal,
-            changed,
-            missing,
-            extra,
-            expired,
-            examples,
-        } = self;
         let total = format!(
-            "{equal} equal, {changed} changed, {missing} missing, {extra} extra; {expired} have \
-             expired at the source"
+            "{} equal, {} changed, {} missing, {} extra; {} have expired at the source",
+            self.equal, self.changed, self.missing, self.extra, self.expired
         );
-        examples.iter().cloned().chain([total]).collect()
+        self.examples.iter().cloned().chain([total]).collect()
     }
 
     pub(super) fn outcome(&self) -> anyhow::Result<()> {
@@ -94,7 +87,7 @@ impl Comparison {
 
 struct Verifier<'a> {
     sides: &'a Sides<'a>,
-    master: &'a str,
+    old: OldBroker<'a>,
     /// The offsets that the source had at the beginning, by topic and queue.
     wanted: BTreeMap<String, Vec<Range<u64>>>,
     began: Instant,
@@ -110,19 +103,14 @@ pub(super) async fn compare(sides: &Sides<'_>, rate: Option<u32>) -> anyhow::Res
             && !row.abandoned_topics.contains(topic)
     };
     // In this order, a topic that is created meanwhile is not taken for an extra one.
-    let own = target
-        .call(RemotingCommand::request(request::GET_ALL_TOPIC_CONFIG))
-        .await?;
+    let own = target.query(request::GET_ALL_TOPIC_CONFIG).await?;
     let own = from_json::<TopicConfigSerializeWrapper>(&own)?.topic_config_table;
     let (mut topics, mut wanted) = (BTreeSet::from_iter(own.into_keys()), BTreeMap::new());
+    let old = OldBroker(sides.admin, master);
     for (topic, config) in sides.admin.topic_table(master).await?.topic_config_table {
         if is_wanted(&topic) {
-            wanted.insert(
-                topic.clone(),
-                OldBroker(sides.admin, master)
-                    .ranges(&topic, config.read_queue_nums)
-                    .await?,
-            );
+            let ranges = old.ranges(&topic, config.read_queue_nums).await?;
+            wanted.insert(topic.clone(), ranges);
             topics.insert(topic);
         }
     }
@@ -133,7 +121,7 @@ pub(super) async fn compare(sides: &Sides<'_>, rate: Option<u32>) -> anyhow::Res
         .max(1);
     let verifier = Verifier {
         sides,
-        master,
+        old,
         wanted,
         began: Instant::now(),
         bytes: 0.into(),
@@ -163,13 +151,13 @@ fn range(ranges: &[Range<u64>], id: usize) -> Range<u64> {
 }
 
 impl Verifier<'_> {
+    async fn about(&self, code: i32, topic: &str) -> anyhow::Result<Vec<u8>> {
+        let request = naming(code, "topic", topic);
+        self.sides.target()?.call(request).await
+    }
+
     async fn copies(&self, topic: &str) -> anyhow::Result<Vec<Range<u64>>> {
-        match self
-            .sides
-            .target()?
-            .call(about(request::GET_TOPIC_STATS_INFO, topic))
-            .await
-        {
+        match self.about(request::GET_TOPIC_STATS_INFO, topic).await {
             Ok(body) => Ok(ranges_of(from_json(&body)?)),
             Err(error) => match error.downcast_ref().and_then(raftmq_client::Error::code) {
                 Some(raftmq_proto::code::response::TOPIC_NOT_EXIST) => Ok(Vec::new()),
@@ -185,11 +173,7 @@ impl Verifier<'_> {
             self.copies(topic).await?,
         );
         if !stage.is_before_cut() {
-            let status = self
-                .sides
-                .target()?
-                .call(about(request::RAFT_ADOPTION_STATUS, topic))
-                .await?;
+            let status = self.about(request::RAFT_ADOPTION_STATUS, topic).await?;
             let cuts = BTreeMap::from_iter(serde_json::from_slice::<Status>(&status)?.cuts);
             for (id, range) in (0..).zip(&mut wanted).chain((0..).zip(&mut own)) {
                 range.end = range.end.min(cuts.get(&id).copied().unwrap_or(0));
@@ -208,11 +192,7 @@ impl Verifier<'_> {
         }
         // The source is asked again after the copy, which must not be ahead of it.
         let now = match self.wanted.contains_key(topic) {
-            true => {
-                OldBroker(self.sides.admin, self.master)
-                    .ranges(topic, wanted.len().try_into()?)
-                    .await?
-            }
+            true => self.old.ranges(topic, wanted.len().try_into()?).await?,
             false => Vec::new(),
         };
         for id in 0..wanted.len().max(own.len()) {
@@ -244,7 +224,7 @@ impl Verifier<'_> {
                 ..pull.clone()
             };
             let (old, new) = tokio::join!(
-                self.sides.admin.invoke(self.master, pull, WITHIN),
+                self.sides.admin.invoke(self.old.1, pull, WITHIN),
                 self.sides.target()?.call(read)
             );
             let (old, new, first) = (old?.body.into_bytes(), new?, left.start);

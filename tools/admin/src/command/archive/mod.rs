@@ -18,8 +18,8 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use tokio::time::timeout;
 
-use super::Command;
 use super::standbys::Standbys;
+use super::{Command, gathered};
 pub(super) use findings::findings;
 
 pub(super) const COMMANDS: [Command; 2] = [status::COMMAND, detach::COMMAND];
@@ -71,10 +71,7 @@ async fn ask(admin: &Admin, address: &str, with_topics: bool) -> anyhow::Result<
 impl Group {
     /// `None` without an archive. It fails only if no member responds.
     async fn of(admin: &Admin, data: &BrokerData, topics: bool) -> anyhow::Result<Option<Group>> {
-        let mut requests = Vec::new();
-        for address in data.broker_addrs.values() {
-            requests.push(ask(admin, address, false));
-        }
+        let requests = Vec::from_iter(data.broker_addrs.values().map(|it| ask(admin, it, false)));
         let standbys = async {
             let (found, mut requests) = (Standbys::of(admin, &[data]).await, Vec::new());
             for address in found.addresses.clone() {
@@ -121,13 +118,8 @@ impl Group {
 
     /// Finds the leader, and drops the leader endpoint, which leads to one of the other addresses.
     async fn identified(admin: &Admin, members: Vec<Member>) -> Group {
-        let mut requests = Vec::new();
-        for member in &members {
-            requests.push(timeout(
-                STATUS_WITHIN,
-                admin.broker_runtime(&member.address),
-            ));
-        }
+        let requests = members.iter().map(|it| admin.broker_runtime(&it.address));
+        let requests = Vec::from_iter(requests.map(|it| timeout(STATUS_WITHIN, it)));
         let view = async {
             let view = admin.member_status(&members.first()?.address);
             timeout(STATUS_WITHIN, view).await.ok()?.ok()
@@ -162,19 +154,11 @@ async fn survey(
     groups: &[&BrokerData],
     with_topics: bool,
 ) -> (Vec<Group>, anyhow::Result<()>) {
-    let mut requests = Vec::new();
-    for group in groups {
-        requests.push(Group::of(admin, group, with_topics));
-    }
-    let (mut found, mut outcome) = (Vec::new(), Ok(()));
-    for (data, response) in groups.iter().zip(join_all(requests).await) {
-        let name = &data.broker_name;
-        match response.with_context(|| format!("query the archive of broker group {name}")) {
-            Ok(group) => found.extend(group),
-            Err(error) => outcome = outcome.and(Err(error)),
-        }
-    }
-    (found, outcome)
+    let responses = join_all(groups.iter().map(|it| Group::of(admin, it, with_topics))).await;
+    let (found, outcome) = gathered(groups.iter().zip(responses).map(|(data, response)| {
+        response.with_context(|| format!("query the archive of broker group {}", data.broker_name))
+    }));
+    (found.into_iter().flatten().collect(), outcome)
 }
 
 /// Where a group's objects are; `None` if it has no archive.

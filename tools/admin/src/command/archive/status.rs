@@ -65,16 +65,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
 }
 
-fn as_json(
-    Group {
-        name,
-        status,
-        members,
-        silent,
-        is_from_leader,
-        ..
-    }: &Group,
-) -> Value {
+fn as_json(group: &Group) -> Value {
+    let status = &group.status;
     let member = |Member { address, status }: &Member| {
         json!({
             "address": address,
@@ -85,7 +77,7 @@ fn as_json(
         })
     };
     json!({
-        "brokerName": name,
+        "brokerName": group.name,
         "url": status.url,
         "prefix": status.prefix,
         "packs": status.packs,
@@ -98,9 +90,9 @@ fn as_json(
         "uploadError": status.upload_error,
         "backup": status.backup,
         "topics": status.topics,
-        "fromLeader": is_from_leader,
-        "silentMembers": silent,
-        "members": Vec::from_iter(members.iter().map(member)),
+        "fromLeader": group.is_from_leader,
+        "silentMembers": group.silent,
+        "members": Vec::from_iter(group.members.iter().map(member)),
     })
 }
 

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use raftmq_client::local_time::LocalTime;
-use raftmq_proto::body::ConsumeStatsList;
+use raftmq_proto::body::{ConsumeStatsList, MessageQueue, OffsetWrapper};
 use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
 use super::{Call, Command};
+use crate::command::consumer_progress::diff;
 use crate::text::front;
 
 pub(super) const COMMAND: Command = command! {
@@ -20,20 +21,10 @@ pub(super) const COMMAND: Command = command! {
 };
 
 /// A consumer group's offset in a queue, and the queue's end.
-pub(super) struct Row<'a> {
-    topic: &'a str,
+struct Row<'a> {
     group: &'a str,
-    broker: &'a str,
-    queue_id: i32,
-    broker_offset: i64,
-    consumer_offset: i64,
-    last_ms: i64,
-}
-
-impl Row<'_> {
-    fn diff(&self) -> i64 {
-        self.broker_offset.saturating_sub(self.consumer_offset)
-    }
+    queue: &'a MessageQueue,
+    offsets: &'a OffsetWrapper,
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -46,7 +37,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .all_consume_stats(given.required("b"), only_ordered, timeout)
         .await?;
     let mut rows = rows(&stats);
-    rows.retain(|row| row.diff() >= level);
+    rows.retain(|row| diff(row.offsets) >= level);
     if call.json(|| as_json(&rows, stats.total_diff))? {
         return Ok(());
     }
@@ -56,18 +47,18 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         "#Topic", "#Group", "#Broker Name", "#QID", "#Broker Offset", "#Consumer Offset", "#Diff"
     )?;
     // RocketMQ leaves out queues of which nothing was consumed.
-    for row in rows.iter().filter(|row| row.last_ms > 0) {
+    for row in rows.iter().filter(|row| row.offsets.last_timestamp > 0) {
         writeln!(
             call.out,
             "{:<64}  {:<32}  {:<32}  {:<4}  {:<20}  {:<20}  {:<20}  {}",
-            front(row.topic, 64),
+            front(&row.queue.topic, 64),
             row.group,
-            front(row.broker, 32),
-            row.queue_id,
-            row.broker_offset,
-            row.consumer_offset,
-            row.diff(),
-            LocalTime::from_epoch_ms(row.last_ms).to_seconds_text()
+            front(&row.queue.broker_name, 32),
+            row.queue.queue_id,
+            row.offsets.broker_offset,
+            row.offsets.consumer_offset,
+            diff(row.offsets),
+            LocalTime::from_epoch_ms(row.offsets.last_timestamp).to_seconds_text()
         )?;
     }
     writeln!(call.out, "\nDiff Total: {}", stats.total_diff)?;
@@ -80,17 +71,15 @@ fn rows(stats: &ConsumeStatsList) -> Vec<Row<'_>> {
     for (group, topics) in groups {
         for (queue, offsets) in topics.iter().flat_map(|topic| &topic.offset_table) {
             rows.push(Row {
-                topic: &queue.topic,
                 group,
-                broker: &queue.broker_name,
-                queue_id: queue.queue_id,
-                broker_offset: offsets.broker_offset,
-                consumer_offset: offsets.consumer_offset,
-                last_ms: offsets.last_timestamp,
+                queue,
+                offsets,
             });
         }
     }
-    rows.sort_by_key(|row| (row.group, row.topic, row.broker, row.queue_id));
+    rows.sort_by_key(|&Row { group, queue, .. }| {
+        (group, &queue.topic, &queue.broker_name, queue.queue_id)
+    });
     rows
 }
 
@@ -99,14 +88,14 @@ fn as_json(rows: &[Row<'_>], total: i64) -> Value {
         .iter()
         .map(|row| {
             json!({
-                "topic": row.topic,
+                "topic": row.queue.topic,
                 "consumerGroup": row.group,
-                "brokerName": row.broker,
-                "queueId": row.queue_id,
-                "brokerOffset": row.broker_offset,
-                "consumerOffset": row.consumer_offset,
-                "diff": row.diff(),
-                "lastTimestamp": row.last_ms,
+                "brokerName": row.queue.broker_name,
+                "queueId": row.queue.queue_id,
+                "brokerOffset": row.offsets.broker_offset,
+                "consumerOffset": row.offsets.consumer_offset,
+                "diff": diff(row.offsets),
+                "lastTimestamp": row.offsets.last_timestamp,
             })
         })
         .collect();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::OptionFuture;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
@@ -25,14 +24,14 @@ pub(super) const COMMAND: Command = command! {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (key, value) = (call.given.required("k"), call.given.required("v"));
     let cluster = call.given.value("c");
-    let info = OptionFuture::from(cluster.map(|_| call.admin.cluster_info()))
-        .await
-        .transpose()?
-        .unwrap_or_default();
-    let groups = cluster
-        .map(|it| clusters::groups(&info, it))
-        .transpose()?
-        .unwrap_or_default();
+    let info;
+    let groups = match cluster {
+        Some(cluster) => {
+            info = call.admin.cluster_info().await?;
+            clusters::groups(&info, cluster)?
+        }
+        None => Vec::new(),
+    };
     let standbys = Standbys::of(call.admin, &groups).await;
     let listed = groups.iter().flat_map(|it| it.broker_addrs.values());
     let mut addresses = BTreeSet::from_iter(listed.chain(&standbys.addresses).cloned());
@@ -49,19 +48,15 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         BTreeSet::from_iter(parts).len() <= 1,
         "{key} differs between the members: change it for each with -b"
     );
-    let (admin, changes) = (
-        call.admin,
-        [RemotingCommand::request(request::UPDATE_BROKER_CONFIG)],
-    );
+    let admin = call.admin;
+    let changes = [RemotingCommand::request(request::UPDATE_BROKER_CONFIG)];
     let mut rollout = Rollout::begin(admin, &addresses, &changes, &[]).await?;
     let what = format!("update of {}", visible(key));
     let update = |address| admin.update_broker_setting(address, key, value);
     let done = servers(rollout.each(&what, &addresses, update).await);
-    if !call.json(|| json!({"brokers": done, "key": visible(key), "value": visible(value)}))? {
-        for address in done {
-            writeln!(call.out, "update broker config success, {address}")?;
-        }
-    }
+    let json = || json!({"brokers": done, "key": visible(key), "value": visible(value)});
+    let line = |address| format!("update broker config success, {address}");
+    call.print_lines(json, done.iter().map(line))?;
     rollout.finish()?;
     standbys.require_all(admin, &groups).await?;
     match call.given.value("b") {

@@ -36,11 +36,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .await;
     rollout.finish()?;
     clusters::require_all_of_topic(admin, topic).await?;
-    if !call.json(|| json!({"srcGroup": from, "destGroup": to, "topic": topic}))? {
-        writeln!(
-            call.out,
-            "clone group offset success. srcGroup[{from}], destGroup=[{to}], topic[{topic}]"
-        )?;
-    }
-    Ok(())
+    let line =
+        format!("clone group offset success. srcGroup[{from}], destGroup=[{to}], topic[{topic}]");
+    let json = || json!({"srcGroup": from, "destGroup": to, "topic": topic});
+    call.print_lines(json, [line])
 }

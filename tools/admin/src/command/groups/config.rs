@@ -2,6 +2,8 @@
 
 use raftmq_proto::body::{SubscriptionGroupConfig, to_json};
 
+use crate::text::java_map;
+
 /// Names and values, in RocketMQ's order.
 pub(super) fn fields(config: &SubscriptionGroupConfig) -> Vec<(&'static str, String)> {
     let json = |value: Vec<u8>| String::from_utf8_lossy(&value).into_owned();
@@ -46,11 +48,7 @@ pub(super) fn fields(config: &SubscriptionGroupConfig) -> Vec<(&'static str, Str
 
 /// The settings on one line, as RocketMQ prints them after a change.
 pub(super) fn line(config: &SubscriptionGroupConfig) -> String {
-    let fields = fields(config).into_iter();
-    let fields: Vec<String> = fields
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
-    format!("SubscriptionGroupConfig{{{}}}", fields.join(", "))
+    format!("SubscriptionGroupConfig{}", java_map(fields(config)))
 }
 
 #[cfg(test)]

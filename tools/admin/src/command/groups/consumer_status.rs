@@ -29,10 +29,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (admin, stacks) = (call.admin, call.given.has("s"));
     if let Some(client_id) = call.given.value("i") {
         let info = ask(admin, stacks, group, client_id).await?;
-        if !call.json(|| as_json(&info))? {
-            write!(call.out, "{}", running_info::text(&info))?;
-        }
-        return Ok(());
+        return call.print(|| as_json(&info), &running_info::text(&info));
     }
     let connection = match call.given.value("b") {
         Some(address) => call.admin.consumer_connection_at(address, group).await?,
@@ -111,16 +108,13 @@ async fn ask(
     admin: &Admin,
     stacks: bool,
     group: &str,
-    client_id: &str,
+    id: &str,
 ) -> anyhow::Result<ConsumerRunningInfo> {
-    Ok(match stacks {
-        true => {
-            admin
-                .consumer_running_info_with_stacks(group, client_id)
-                .await?
-        }
-        false => admin.consumer_running_info(group, client_id).await?,
-    })
+    let info = match stacks {
+        true => admin.consumer_running_info_with_stacks(group, id).await,
+        false => admin.consumer_running_info(group, id).await,
+    };
+    Ok(info?)
 }
 
 fn as_json(info: &ConsumerRunningInfo) -> Value {
@@ -130,13 +124,7 @@ fn as_json(info: &ConsumerRunningInfo) -> Value {
 /// The file for a client's running info. It lies below the working directory, whatever characters
 /// the client id has.
 fn file_of(now_ms: i64, client_id: &str) -> PathBuf {
-    let name: String = client_id
-        .chars()
-        .map(|character| match character {
-            '/' | '\\' | '\0' => '_',
-            other => other,
-        })
-        .collect();
+    let name = client_id.replace(['/', '\\', '\0'], "_");
     let name = match name.trim_start_matches('.') {
         "" => "_",
         name => name,
@@ -149,13 +137,8 @@ fn save(file: &Path, text: &str) -> anyhow::Result<()> {
         .parent()
         .map_or(Ok(()), fs::create_dir_all)
         .and_then(|()| fs::write(file, text));
-    match written {
-        Ok(()) => Ok(()),
-        Err(error) => anyhow::bail!(
-            "cannot write {}: {error}; --json prints instead",
-            file.display()
-        ),
-    }
+    let file = file.display();
+    written.map_err(|error| anyhow::anyhow!("cannot write {file}: {error}; --json prints instead"))
 }
 
 #[cfg(test)]

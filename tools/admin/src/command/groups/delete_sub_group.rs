@@ -1,9 +1,7 @@
 //! `deleteSubGroup`: deletes a consumer group.
 
-use raftmq_client::{Admin, Result};
 use raftmq_proto::code::request;
 use raftmq_proto::message::name;
-use raftmq_proto::retention::PURGED_FIELD;
 use serde_json::json;
 
 use super::{Call, Command, clusters};
@@ -19,18 +17,11 @@ pub(super) const COMMAND: Command = command! {
     "r" "removeOffset" Optional "remove offset",
 };
 
-/// Deletes a topic, and returns the number of its messages. RocketMQ does not count them.
-async fn delete_at(admin: &Admin, address: &str, topic: &str) -> Result<Option<u64>> {
-    let request = naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic);
-    let fields = delete_in_turn(admin, address, &request).await?.ext_fields;
-    Ok(fields.get(PURGED_FIELD).and_then(|it| it.parse().ok()))
-}
-
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let group = call.given.required("g");
     let with_offsets = call.given.boolean("r", false)?;
     let cluster = call.given.value("c");
-    let (admin, is_text) = (call.admin, !call.given.has("json"));
+    let admin = call.admin;
     let leaders = clusters::chosen(admin, call.given).await?;
     let mut changes = vec![naming(
         request::DELETE_SUBSCRIPTIONGROUP,
@@ -60,7 +51,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let mut deleted = Vec::new();
     for topic in &topics {
         let what = format!("deletion of topic {topic}");
-        let delete = |address| delete_at(admin, address, topic);
+        let delete = |address| delete_in_turn(admin, address, topic);
         deleted.push((topic, rollout.each(&what, done.clone(), delete).await));
     }
     let cluster = cluster.unwrap_or_default();
@@ -84,9 +75,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             }
         }
     }
-    for line in lines.iter().filter(|_| is_text) {
-        writeln!(call.out, "{line}")?;
-    }
-    call.json(|| json!({"group": group, "brokers": done, "deleted": total}))?;
+    let json = || json!({"group": group, "brokers": done, "deleted": total});
+    call.print_lines(json, lines)?;
     rollout.finish_at(&leaders)
 }

@@ -13,12 +13,6 @@ pub(super) const COMMAND: Command = command! {
     "g" "groupName" Required "subscription group name",
 };
 
-struct Found {
-    cluster: String,
-    broker: String,
-    config: SubscriptionGroupConfig,
-}
-
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let group = call.given.required("g");
     let info = call.admin.cluster_info().await?;
@@ -30,12 +24,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 return Ok(None);
             };
             let config = admin.group_config(address, group).await?;
-            let cluster = data.cluster;
-            Ok(config.map(|config| Found {
-                cluster,
-                broker,
-                config,
-            }))
+            Ok(config.map(|config| (data.cluster, broker, config)))
         });
     }
     let (mut all, mut done) = (Vec::new(), Done::default());
@@ -48,21 +37,17 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             "no broker has a consumer group {group}; 'mqadmin consumerProgress' shows all groups"
         );
     }
-    let as_json = || {
-        let rows = all.iter().map(|found| {
-            let config: Value = serde_json::from_slice(&to_json(&found.config)).unwrap_or_default();
-            json!({"cluster": found.cluster, "brokerName": found.broker, "config": config})
-        });
-        rows.collect()
+    let row = |(cluster, broker, config): &(String, String, SubscriptionGroupConfig)| {
+        let config: Value = serde_json::from_slice(&to_json(config)).unwrap_or_default();
+        json!({"cluster": cluster, "brokerName": broker, "config": config})
     };
-    if call.json(as_json)? {
-        return done.everywhere();
-    }
-    for found in &all {
-        let line = "=".repeat(29);
-        writeln!(call.out, "{line}{}:{}{line}", found.cluster, found.broker)?;
-        for (name, value) in config::fields(&found.config) {
-            writeln!(call.out, "{name:<40}=  {value}")?;
+    if !call.json(|| all.iter().map(row).collect())? {
+        for (cluster, broker, config) in &all {
+            let line = "=".repeat(29);
+            writeln!(call.out, "{line}{cluster}:{broker}{line}")?;
+            for (name, value) in config::fields(config) {
+                writeln!(call.out, "{name:<40}=  {value}")?;
+            }
         }
     }
     done.everywhere()

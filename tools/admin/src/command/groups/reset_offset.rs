@@ -76,16 +76,11 @@ async fn by_time(mut call: Call<'_>) -> anyhow::Result<()> {
             anyhow::bail!("to reset one queue, specify both -b and -q, and -o for an offset in it")
         }
     };
-    if call.json(|| as_json(&offsets))? {
-        return Ok(());
-    }
-    writeln!(
-        call.out,
+    call.note(format!(
         "rollback consumer offset by specified group[{group}], topic[{topic}], force[{force}], \
          timestamp(string)[{text}], timestamp(long)[{timestamp}]"
-    )?;
-    write!(call.out, "{}", table(&offsets))?;
-    Ok(())
+    ))?;
+    call.print(|| as_json(&offsets), &table(&offsets))
 }
 
 async fn to_the_end(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -93,10 +88,7 @@ async fn to_the_end(mut call: Call<'_>) -> anyhow::Result<()> {
     let (group, topic) = (given.required("g"), given.required("t"));
     let force = given.boolean("f", true)?;
     let offsets = reset_all(call.admin, group, topic, TO_THE_END_MS, force).await?;
-    if !call.json(|| as_json(&offsets))? {
-        write!(call.out, "{}", table(&offsets))?;
-    }
-    Ok(())
+    call.print(|| as_json(&offsets), &table(&offsets))
 }
 
 /// Resets all queues of the topic, and returns their new offsets.
@@ -116,10 +108,8 @@ async fn reset_all(
         is_force,
     };
     let change = RemotingCommand::request(request::INVOKE_BROKER_TO_RESET_OFFSET);
-    let (brokers, changes) = (
-        clusters::serving(admin, topic).await?,
-        [change.with_header(&header)],
-    );
+    let brokers = clusters::serving(admin, topic).await?;
+    let changes = [change.with_header(&header)];
     let mut rollout = Rollout::begin(admin, &brokers, &changes, &[]).await?;
     let what = format!("reset of consumer group {group}");
     let reset = |address| admin.reset_offsets_at(address, &header);

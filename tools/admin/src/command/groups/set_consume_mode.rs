@@ -45,9 +45,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .await,
     );
     for address in &done {
-        if !call.given.has("json") {
-            writeln!(call.out, "set consume mode to {address} success.")?;
-        }
+        call.note(format!("set consume mode to {address} success."))?;
     }
     let as_json = || {
         json!({

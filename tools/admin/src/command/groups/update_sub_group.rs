@@ -78,14 +78,11 @@ async fn one(mut call: Call<'_>) -> anyhow::Result<()> {
             .await;
     }
     for address in &addresses {
-        if !call.given.has("json") {
-            writeln!(call.out, "create subscription group to {address} success.")?;
-        }
+        call.note(format!("create subscription group to {address} success."))?;
     }
     let shown: Value = serde_json::from_slice(&to_json(&wanted))?;
-    if !call.json(|| json!({"brokers": addresses, "subscriptionGroupConfig": shown}))? {
-        writeln!(call.out, "{}", config::line(&wanted))?;
-    }
+    let json = || json!({"brokers": addresses, "subscriptionGroupConfig": shown});
+    call.print_lines(json, [config::line(&wanted)])?;
     rollout.finish_at(&leaders)
 }
 

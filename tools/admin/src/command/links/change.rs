@@ -207,10 +207,7 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
         change.copies != Some(true) || link.copies == Some(true),
         "the brokers have ignored --copies, and leave copies out; upgrade them"
     );
-    if !call.json(|| json!(link))? {
-        writeln!(call.out, "{}", super::status::summary(&link))?;
-    }
-    Ok(())
+    call.print_lines(|| json!(link), [super::status::summary(&link)])
 }
 
 /// The groups that have the link.
@@ -248,12 +245,8 @@ async fn reset(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         _ => {}
     }
-    if !call.json(|| json!({"queues": moved}))? {
-        for queue in moved {
-            writeln!(call.out, "reset {}", visible(&queue.to_string()))?;
-        }
-    }
-    Ok(())
+    let line = |queue: &SourceQueue| format!("reset {}", visible(&queue.to_string()));
+    call.print_lines(|| json!({"queues": moved}), moved.iter().map(line))
 }
 
 async fn delete(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -261,8 +254,8 @@ async fn delete(mut call: Call<'_>) -> anyhow::Result<()> {
     let holders = holders(&mut call).await?;
     send(&mut call, "deletion of the link", holders, request).await?;
     let name = call.given.required("l");
-    if !call.json(|| json!({"deleted": name}))? {
-        writeln!(call.out, "deleted link {name}")?;
-    }
-    Ok(())
+    call.print_lines(
+        || json!({"deleted": name}),
+        [format!("deleted link {name}")],
+    )
 }

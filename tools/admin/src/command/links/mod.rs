@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_client::{Admin, Error};
+use raftmq_client::Admin;
 use raftmq_proto::body::{BrokerData, ClusterInfo, from_json};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -45,14 +45,8 @@ impl Survey {
         cluster: Option<&str>,
         link: Option<&str>,
     ) -> anyhow::Result<Survey> {
-        let groups = match cluster {
-            Some(cluster) => clusters::groups(info, cluster)?,
-            None => info.broker_addr_table.values().collect(),
-        };
-        let mut requests = Vec::new();
-        for group in &groups {
-            requests.push(ask(admin, group, link));
-        }
+        let groups = clusters::groups_or_all(info, cluster)?;
+        let requests = groups.iter().map(|group| ask(admin, group, link));
         let mut survey = Survey::default();
         for (group, outcome) in groups.iter().zip(join_all(requests).await) {
             let name = &group.broker_name;
@@ -84,26 +78,14 @@ async fn ask(
     if let Some(link) = link {
         request = request.with_field(NAME_FIELD, link);
     }
-    let mut failure = anyhow::anyhow!("it has no member");
-    for address in group.broker_addrs.values() {
-        let links = match admin.invoke(address, request.clone(), STATUS_WITHIN).await {
-            Ok(response) => from_json(&response.body.to_bytes())?,
-            Err(error) if has_none(&error) => Vec::new(),
-            Err(error @ Error::Refused { .. }) => return Err(error.into()),
-            Err(error) => {
-                failure = error.into();
-                continue;
-            }
-        };
-        return Ok((address.clone(), links));
-    }
-    Err(failure)
-}
-
-/// Also true for RocketMQ and earlier versions.
-fn has_none(error: &Error) -> bool {
-    matches!(
-        error.code(),
-        Some(response::QUERY_NOT_FOUND | response::REQUEST_CODE_NOT_SUPPORTED)
-    )
+    // RocketMQ and earlier versions have no links either.
+    let empty = [
+        response::QUERY_NOT_FOUND,
+        response::REQUEST_CODE_NOT_SUPPORTED,
+    ];
+    let addresses = group.broker_addrs.values();
+    let (address, response) =
+        clusters::first_response(admin, addresses, &request, STATUS_WITHIN, &empty).await?;
+    let links = response.map_or_else(|| Ok(Vec::new()), |it| from_json(&it.body.to_bytes()))?;
+    Ok((address.clone(), links))
 }

@@ -1,5 +1,6 @@
 //! `linkStatus`.
 
+use std::fmt::Display;
 use std::io::Write;
 
 use raftmq_proto::link::{LinkConfig, LinkStatus, QueueStatus};
@@ -61,29 +62,15 @@ pub(super) fn summary(link: &LinkConfig) -> String {
     visible(&text).into_owned()
 }
 
-fn write_row(out: &mut dyn Write, cells: [&dyn std::fmt::Display; 7]) -> std::io::Result<()> {
-    let [name, place, seconds, messages, copied, skipped, state] = cells;
+fn row(name: &str, place: &dyn Display, numbers: [impl Display; 4], state: &str) -> String {
+    let [seconds, messages, copied, skipped] = numbers;
     let numbers = format!("{seconds:>8} {messages:>10} {copied:>12} {skipped:>9}");
-    writeln!(
-        out,
-        "{}",
-        visible(&format!("{name:<32} {place:<16} {numbers}  {state}"))
-    )
+    visible(&format!("{name:<32} {place:<16} {numbers}  {state}")).into_owned()
 }
 
 fn write_head(out: &mut dyn Write, name: &str, place: &str) -> std::io::Result<()> {
-    write_row(
-        out,
-        [
-            &name,
-            &place,
-            &"#Lag(s)",
-            &"#Lag",
-            &"#Copied",
-            &"#Skipped",
-            &"#State",
-        ],
-    )
+    let numbers = ["#Lag(s)", "#Lag", "#Copied", "#Skipped"];
+    writeln!(out, "{}", row(name, &place, numbers, "#State"))
 }
 
 fn write_links(out: &mut dyn Write, links: &[LinkStatus]) -> std::io::Result<()> {
@@ -96,18 +83,8 @@ fn write_links(out: &mut dyn Write, links: &[LinkStatus]) -> std::io::Result<()>
             None => "warning",
         };
         let (name, broker) = (&it.config.name, &it.broker_name);
-        write_row(
-            out,
-            [
-                name,
-                broker,
-                &it.lag_seconds,
-                &it.lag_messages,
-                &it.copied,
-                &it.skipped,
-                &state,
-            ],
-        )?;
+        let numbers = [it.lag_seconds, it.lag_messages, it.copied, it.skipped];
+        writeln!(out, "{}", row(name, broker, numbers, state))?;
     }
     for it in links {
         for warning in &it.warnings {
@@ -121,15 +98,9 @@ fn write_links(out: &mut dyn Write, links: &[LinkStatus]) -> std::io::Result<()>
 fn write_queues(out: &mut dyn Write, mut queues: Vec<&QueueStatus>) -> std::io::Result<()> {
     queues.sort_by_key(|it| &it.source);
     write_head(out, "#Source Queue", "#Next Offset")?;
-    for QueueStatus {
-        source,
-        cursor,
-        lag_seconds,
-        lag_messages,
-        error,
-    } in queues
-    {
-        let mut state = match error {
+    for it in queues {
+        let cursor = &it.cursor;
+        let mut state = match &it.error {
             Some(error) => error.clone(),
             None if cursor.deleted => "deleted in the source".to_owned(),
             None => "ok".to_owned(),
@@ -141,19 +112,14 @@ fn write_queues(out: &mut dyn Write, mut queues: Vec<&QueueStatus>) -> std::io::
             let (from, last) = (cursor.skipped_from, cursor.skipped_to.saturating_sub(1));
             state += &format!("; last skipped: offsets {from} to {last}");
         }
-        let source = source.to_string();
-        write_row(
-            out,
-            [
-                &source,
-                &cursor.next,
-                lag_seconds,
-                lag_messages,
-                &cursor.copied,
-                &cursor.skipped,
-                &state,
-            ],
-        )?;
+        let numbers = [
+            it.lag_seconds,
+            it.lag_messages,
+            cursor.copied,
+            cursor.skipped,
+        ];
+        let line = row(&it.source.to_string(), &cursor.next, numbers, &state);
+        writeln!(out, "{line}")?;
     }
     Ok(())
 }

@@ -8,15 +8,10 @@ use raftmq_proto::body::{ClusterInfo, TopicConfig, TopicRouteData, perm};
 use raftmq_proto::code::response;
 use raftmq_proto::lite::{bound_topic, is_parent};
 
+use crate::command::clusters::first_config;
 use crate::command::concurrently;
 use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
-
-/// A topic's settings in its first broker group. If others differ, `doctor` reports that.
-async fn config(admin: &Admin, topic: &str, route: &TopicRouteData) -> Option<TopicConfig> {
-    let address = route.broker_datas.first()?.broker_addrs.values().next()?;
-    admin.topic_config(address, topic).await.ok()
-}
 
 /// Groups that are bound to something other than a parent. One broker group cannot tell, as the
 /// parent may be in others.
@@ -37,10 +32,7 @@ pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo, gaps: &Unchecked
             }
         }
     }
-    let mut requests = Vec::new();
-    for topic in bound.keys() {
-        requests.push(defect(admin, topic));
-    }
+    let requests = bound.keys().map(|topic| defect(admin, topic)).collect();
     let (defects, mut findings) = (concurrently(requests).await, Vec::new());
     for ((topic, groups), defect) in bound.iter().zip(defects) {
         let Some(defect) = defect else { continue };
@@ -55,7 +47,7 @@ type Defect = fn(&dyn Display, &dyn Display) -> Finding;
 async fn defect(admin: &Admin, topic: &str) -> Option<Defect> {
     match admin.topic_route(topic).await {
         Ok(route) => {
-            let config = config(admin, topic, &route).await?;
+            let config = first_config(admin, topic, &route).await?;
             (!is_parent(&config)).then_some(catalog::lite_parent_not_lite)
         }
         Err(error) => (error.code() == Some(response::TOPIC_NOT_EXIST))
@@ -71,8 +63,8 @@ pub(crate) async fn moves(
 ) -> Option<String> {
     let topic = &new.topic_name;
     let route = admin.topic_route(topic).await.ok()?;
-    let is_hit =
-        is_redistributed(&route, leaders, new) && is_parent(&config(admin, topic, &route).await?);
+    let is_hit = is_redistributed(&route, leaders, new)
+        && is_parent(&first_config(admin, topic, &route).await?);
     is_hit.then(|| {
         format!(
             "changing the writable queues moves lite topics of {topic} between broker groups: \

@@ -78,9 +78,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let request = LiteTopics::request(parent, prefix, after, max).map_err(anyhow::Error::msg)?;
     let all = Responses::<LiteTopicPage>::of_parent(call.admin, parent, request).await?;
     let page = LiteTopics::merge(all.found(), max);
-    if !call.json(|| as_json(&page))? {
-        write!(call.out, "{}", table(&page))?;
-    }
+    call.print(|| as_json(&page), &table(&page))?;
     all.done.everywhere()
 }
 

@@ -59,11 +59,10 @@ struct Responses<T> {
 
 impl<T: Serialize + DeserializeOwned + Default> Responses<T> {
     async fn of(admin: &Admin, targets: Vec<Target>, request: RemotingCommand) -> Self {
-        let mut requests = Vec::new();
-        for (_, address) in &targets {
-            requests.push(admin.invoke(address, request.clone(), TIMEOUT));
-        }
-        let outcomes = concurrently(requests).await;
+        let requests = targets
+            .iter()
+            .map(|it| admin.invoke(&it.1, request.clone(), TIMEOUT));
+        let outcomes = concurrently(requests.collect()).await;
         let (mut rows, mut done) = (Vec::new(), Done::default());
         for ((name, address), outcome) in targets.into_iter().zip(outcomes) {
             let body = done.note(outcome).map(|it| it.body.into_bytes());
@@ -108,9 +107,7 @@ impl<T: Serialize + DeserializeOwned + Default> Responses<T> {
             value["broker"] = json!(name);
             value
         };
-        if !call.json(|| self.found().map(one).collect::<Value>())? {
-            write!(call.out, "{text}")?;
-        }
+        call.print(|| self.found().map(one).collect::<Value>(), text)?;
         self.done.everywhere()
     }
 }

@@ -46,11 +46,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let gaps = Unchecked::default();
     let (admin, mut groups) = (call.admin, Vec::new());
     for group in info.broker_addr_table.values() {
-        let mut members = Vec::new();
-        for address in group.broker_addrs.values() {
-            members.push(Responses::of(admin, address, &gaps));
-        }
-        groups.push(join_all(members));
+        let members = group.broker_addrs.values();
+        groups.push(join_all(members.map(|it| Responses::of(admin, it, &gaps))));
     }
     let is_production = call.given.has("production");
     let facts = OptionFuture::from(is_production.then(|| Box::pin(Facts::of(admin, &info))));
@@ -278,10 +275,8 @@ async fn nameservers(
     Vec<(&str, BTreeMap<String, String>)>,
     Vec<(&String, Finding)>,
 ) {
-    let (addresses, mut requests) = (admin.instance().name_servers().addresses(), Vec::new());
-    for address in addresses {
-        requests.push(admin.name_server_settings(address));
-    }
+    let addresses = admin.instance().name_servers().addresses();
+    let requests = addresses.iter().map(|it| admin.name_server_settings(it));
     let (outcomes, mut findings) = (join_all(requests).await, Vec::new());
     let mut settings = Vec::new();
     for (address, outcome) in addresses.iter().zip(outcomes) {
@@ -366,13 +361,7 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
             continue;
         }
         troubles.add(&runtime.table);
-        let text = |key: &str| {
-            runtime
-                .table
-                .get(key)
-                .map(String::as_str)
-                .unwrap_or_default()
-        };
+        let text = |key: &str| runtime.table.get(key).map_or("", String::as_str);
         let disk = text("commitLogDiskRatio").parse::<f64>().unwrap_or(0.0);
         if disk > DISK_HIGH {
             findings.push(catalog::disk_high(

@@ -7,7 +7,7 @@ mod exposure;
 mod lag;
 mod production;
 mod start_monitoring;
-mod stats_all;
+pub(super) mod stats_all;
 mod top;
 mod trouble;
 pub(super) mod unchecked;

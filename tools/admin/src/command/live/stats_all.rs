@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
 use raftmq_client::Admin;
 use raftmq_proto::body::{BrokerStatsData, TopicRouteData};
@@ -155,7 +156,7 @@ async fn lite_lags(admin: &Admin) -> Arc<LiteLags> {
     for group in info.broker_addr_table.values() {
         requests.push(async { lags_at(admin, group.broker_addrs.get(&0)?).await.ok() });
     }
-    let (responses, mut lags) = (futures::future::join_all(requests).await, LiteLags::new());
+    let (responses, mut lags) = (join_all(requests).await, LiteLags::new());
     let zero = responses.iter().all(Option::is_some).then_some(0);
     for (parent, group, lag) in responses.into_iter().flatten().flatten() {
         let sum = lags.entry(parent).or_default().entry(group).or_insert(zero);
@@ -194,10 +195,14 @@ async fn rows(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Row>> {
     let route = admin.topic_route(topic).await?;
     let stored = flow(admin, &route, "TOPIC_PUT_NUMS", topic).await;
     let groups = admin.topic_consumers(topic).await?.group_list;
+    let row = |group| Row {
+        topic: topic.to_owned(),
+        group,
+        stored,
+    };
     let mut rows = Vec::new();
     for group in groups {
-        let key = format!("{topic}@{group}");
-        let taken = flow(admin, &route, "GROUP_GET_NUMS", &key).await;
+        let taken = flow(admin, &route, "GROUP_GET_NUMS", &format!("{topic}@{group}")).await;
         let waiting = match admin.consume_stats(None, &group, Some(topic)).await {
             Ok(stats) => {
                 let offsets = stats.offset_table.values();
@@ -208,18 +213,10 @@ async fn rows(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Row>> {
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Some(0),
             Err(_) => None,
         };
-        rows.push(Row {
-            topic: topic.to_owned(),
-            group: Some((group, taken, waiting)),
-            stored,
-        });
+        rows.push(row(Some((group, taken, waiting))));
     }
     if rows.is_empty() {
-        rows.push(Row {
-            topic: topic.to_owned(),
-            group: None,
-            stored,
-        });
+        rows.push(row(None));
     }
     Ok(rows)
 }
@@ -232,11 +229,7 @@ async fn flow(admin: &Admin, route: &TopicRouteData, name: &str, key: &str) -> F
             requests.push(admin.counted(leader, name, key));
         }
     }
-    for data in futures::future::join_all(requests)
-        .await
-        .into_iter()
-        .flatten()
-    {
+    for data in join_all(requests).await.into_iter().flatten() {
         sum.tps += data.stats_minute.tps;
         sum.day += of_day(&data);
     }
@@ -244,7 +237,7 @@ async fn flow(admin: &Admin, route: &TopicRouteData, name: &str, key: &str) -> F
 }
 
 /// Messages in the last 24 hours. RocketMQ's brokers sum up a day only when it is over; before that, the sum of a shorter time is used.
-fn of_day(data: &BrokerStatsData) -> i64 {
+pub(crate) fn of_day(data: &BrokerStatsData) -> i64 {
     let spans = [&data.stats_day, &data.stats_hour, &data.stats_minute];
     let sums = spans.map(|span| span.sum);
     sums.into_iter().find(|sum| *sum != 0).unwrap_or(0)

@@ -92,14 +92,8 @@ async fn members(admin: &Admin) -> anyhow::Result<Vec<Member>> {
             all.push((name.clone(), id, address));
         }
     }
-    let mut requests = Vec::new();
-    for (_, _, address) in &all {
-        requests.push(tokio::time::timeout(
-            MEMBER_WITHIN,
-            admin.broker_runtime(address),
-        ));
-    }
-    let runtimes = join_all(requests).await;
+    let requests = all.iter().map(|it| admin.broker_runtime(&it.2));
+    let runtimes = join_all(requests.map(|it| tokio::time::timeout(MEMBER_WITHIN, it))).await;
     for ((name, id, address), runtime) in all.into_iter().zip(runtimes) {
         let runtime = runtime.ok().and_then(Result::ok);
         let leads = runtime.as_ref().is_some_and(|runtime| {

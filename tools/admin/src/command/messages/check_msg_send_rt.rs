@@ -1,5 +1,6 @@
 //! `checkMsgSendRT`: how long sends to a topic take, one after the other.
 
+use std::fmt::Display;
 use std::time::Instant;
 
 use raftmq_client::local_time::now_ms;
@@ -27,8 +28,8 @@ struct Attempt {
     failure: Option<raftmq_client::Error>,
 }
 
-async fn run(call: Call<'_>) -> anyhow::Result<()> {
-    let Call { given, admin, out } = call;
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, given) = (call.admin, call.given);
     let topic = given.value("t").unwrap_or_default();
     let options = ProducerOptions::new(now_ms().to_string());
     let amount = given.count("a", 100, AMOUNT_MAX)?;
@@ -39,11 +40,7 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
         anyhow::bail!("topic {topic} has no writable queue");
     }
     let message = Message::new(topic, vec![b'a'; size]);
-    let is_table = !given.has("json");
-    if is_table {
-        let header = row("#Broker Name", "#QID", "#Send Result", "#RT");
-        write!(out, "{header}")?;
-    }
+    call.note(row("#Broker Name", "#QID", "#Send Result", "#RT"))?;
     let mut sends = Vec::with_capacity(amount);
     for queue in queues.iter().cycle().take(amount) {
         let begun = Instant::now();
@@ -53,21 +50,17 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
             took_ms: begun.elapsed().as_millis(),
             failure: outcome.err(),
         };
-        if is_table {
-            let line = row(
-                &queue.broker_name,
-                &queue.queue_id.to_string(),
-                &send.failure.is_none().to_string(),
-                &send.took_ms.to_string(),
-            );
-            write!(out, "{line}")?;
-        }
+        let is_sent = send.failure.is_none();
+        call.note(row(
+            &queue.broker_name,
+            queue.queue_id,
+            is_sent,
+            send.took_ms,
+        ))?;
         sends.push(send);
     }
     let average = average(&sends);
-    if is_table {
-        writeln!(out, "Avg RT: {average:.2}")?;
-    } else {
+    let as_json = || {
         let rows = sends.iter().map(|send| {
             json!({
                 "brokerName": send.queue.broker_name,
@@ -76,9 +69,9 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
                 "rt": u64::try_from(send.took_ms).unwrap_or(u64::MAX),
             })
         });
-        let rows: Vec<_> = rows.collect();
-        writeln!(out, "{:#}", json!({"sends": rows, "avgRt": average}))?;
-    }
+        json!({"sends": Vec::from_iter(rows), "avgRt": average})
+    };
+    call.print(as_json, &format!("Avg RT: {average:.2}\n"))?;
     let failures: Vec<_> = sends.into_iter().filter_map(|send| send.failure).collect();
     match failures.last() {
         Some(last) => anyhow::bail!(
@@ -99,8 +92,14 @@ fn average(sends: &[Attempt]) -> f64 {
     total as f64 / counted.len().max(1) as f64
 }
 
-fn row(broker: &str, queue: &str, result: &str, took: &str) -> String {
-    format!("{broker:<32}  {queue:<4}  {result:<20}    {took}\n")
+/// A line of RocketMQ's tables of sends.
+pub(super) fn row(
+    broker: &str,
+    queue: impl Display,
+    result: impl Display,
+    last: impl Display,
+) -> String {
+    format!("{broker:<32}  {queue:<4}  {result:<20}    {last}")
 }
 
 #[cfg(test)]

@@ -33,21 +33,16 @@ async fn of_producers(mut call: Call<'_>) -> anyhow::Result<()> {
     let group = call.given.value("g").unwrap_or_default();
     let topic = call.given.value("t").unwrap_or_default();
     let found = call.admin.producer_connection(group, topic).await?;
-    if call.json(|| found.connection_set.iter().map(as_json).collect())? {
-        return Ok(());
-    }
-    for (index, client) in found.connection_set.iter().enumerate() {
-        writeln!(
-            call.out,
-            "{:04}  {:<32} {:<22} {:<8} {}",
-            index + 1,
+    let lines = (1..).zip(&found.connection_set).map(|(number, client)| {
+        format!(
+            "{number:04}  {:<32} {:<22} {:<8} {}",
             visible(&client.client_id),
             client.client_addr,
             client.language.name(),
             version_name(client.version)
-        )?;
-    }
-    Ok(())
+        )
+    });
+    call.print_lines(|| found.connection_set.iter().map(as_json).collect(), lines)
 }
 
 async fn of_consumers(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -59,10 +54,7 @@ async fn of_consumers(mut call: Call<'_>) -> anyhow::Result<()> {
     found
         .connection_set
         .sort_by(|a, b| a.client_id.cmp(&b.client_id));
-    if !call.json(|| consumers_as_json(&found))? {
-        write!(call.out, "{}", consumers(&found))?;
-    }
-    Ok(())
+    call.print(|| consumers_as_json(&found), &consumers(&found))
 }
 
 fn consumers(found: &ConsumerConnection) -> String {
@@ -141,10 +133,7 @@ async fn producers(mut call: Call<'_>) -> anyhow::Result<()> {
     let broker = call.given.value("b").unwrap_or_default();
     let address = broker_address(call.admin, broker).await?;
     let found = call.admin.all_producers(&address).await?;
-    if !call.json(|| json!(found.data))? {
-        write!(call.out, "{}", instances(&found))?;
-    }
-    Ok(())
+    call.print(|| json!(found.data), &instances(&found))
 }
 
 fn instances(found: &ProducerTableInfo) -> String {

@@ -1,5 +1,7 @@
 //! `consumeMessage`: the oldest messages of a topic or of one queue. No consumer's offsets change.
 
+use std::ops::Range;
+
 use raftmq_client::{MessageQueue, PullConsumer, PullStatus, Subscription};
 
 use super::message_text::{self, Charset};
@@ -46,19 +48,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             anyhow::bail!("{name} no matched msg, offset={offset}: the queue has {min} to {max}");
         }
         let min = min.max(offset);
-        if json.is_none() && max - min > left {
+        if max - min > left {
             // RocketMQ's text with its misspelling, as scripts may look for it.
-            writeln!(call.out, "The oldler {left} message will be provided")?;
+            call.note(format!("The oldler {left} message will be provided"))?;
         }
-        read(
-            &mut call,
-            &consumer,
-            &queue,
-            (min, max),
-            &mut left,
-            &mut json,
-        )
-        .await?;
+        read(&mut call, &consumer, &queue, min..max, left, &mut json).await?;
     } else {
         let queues = consumer.queues(topic).await?;
         let of_broker = |queue: &&MessageQueue| {
@@ -75,22 +69,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 break;
             }
             let (min, max) = period.offsets(&consumer, queue).await?;
-            if json.is_none() && max - min > left {
+            if max - min > left {
                 let id = queue.queue_id;
-                writeln!(
-                    call.out,
+                call.note(format!(
                     "The older {left} message of the {id} queue will be provided"
-                )?;
+                ))?;
             }
-            read(
-                &mut call,
-                &consumer,
-                queue,
-                (min, max),
-                &mut left,
-                &mut json,
-            )
-            .await?;
+            left = read(&mut call, &consumer, queue, min..max, left, &mut json).await?;
         }
     }
     if let Some(json) = json {
@@ -127,25 +112,25 @@ fn period(given: &Given) -> anyhow::Result<Period> {
     Ok(period)
 }
 
-/// Prints messages from `min` on until there are none before `max` or `left` are printed.
+/// Prints the messages at `offsets`, but no more than `left`. Returns how many are still left.
 async fn read(
     call: &mut Call<'_>,
     consumer: &PullConsumer,
     queue: &MessageQueue,
-    (min, max): (i64, i64),
-    left: &mut i64,
+    offsets: Range<i64>,
+    mut left: i64,
     json: &mut Option<JsonArray>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<i64> {
     let everything = Subscription::tags(queue.topic.as_str(), "*");
     let name = reading::queue_text(queue);
-    let mut offset = min;
-    while offset < max && *left > 0 {
-        let end = max.min(offset.saturating_add(*left));
+    let (mut offset, max) = (offsets.start, offsets.end);
+    while offset < max && left > 0 {
+        let end = max.min(offset.saturating_add(left));
         let pulled = reading::pull(consumer, queue, &everything, offset, end).await?;
         offset = pulled.next_offset;
-        *left -= i64::try_from(pulled.messages.len()).unwrap_or(i64::MAX);
-        if json.is_none() && pulled.status == PullStatus::Found {
-            writeln!(call.out, "Consume ok")?;
+        left -= i64::try_from(pulled.messages.len()).unwrap_or(i64::MAX);
+        if pulled.status == PullStatus::Found {
+            call.note("Consume ok")?;
         }
         for message in &pulled.messages {
             match json {
@@ -156,19 +141,17 @@ async fn read(
                 }
             }
         }
-        match pulled.status {
-            PullStatus::Found | PullStatus::NoMatchedMessage => {}
-            PullStatus::NoNewMessage | PullStatus::OffsetIllegal => break,
+        if reading::is_over(pulled.status) {
+            break;
         }
     }
-    if json.is_none() && offset >= max {
+    if offset >= max {
         let status = reading::status_name(PullStatus::NoNewMessage);
-        writeln!(
-            call.out,
+        call.note(format!(
             "{name} print msg finished. status={status}, offset={offset}"
-        )?;
+        ))?;
     }
-    Ok(())
+    Ok(left)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod send_message;
 mod trace;
 
 pub use query_msg_trace_by_id::traces_as_json;
+pub(super) use reading::add_bounds;
 
 use super::{Call, Command, message_text};
 

@@ -56,10 +56,7 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
                     None => write!(out, "{}", reading::message_line(message, charset))?,
                 }
             }
-            let is_over = matches!(
-                pulled.status,
-                PullStatus::NoNewMessage | PullStatus::OffsetIllegal
-            );
+            let is_over = reading::is_over(pulled.status);
             if json.is_none() && pulled.status != PullStatus::Found {
                 let what = if is_over {
                     "print msg finished"

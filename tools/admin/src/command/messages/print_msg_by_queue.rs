@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_client::{MessageQueue, PullConsumer, PullStatus, Subscription};
+use raftmq_client::{MessageQueue, PullConsumer, Subscription};
 use serde_json::json;
 
 use super::message_text::{self, Charset, visible};
@@ -28,8 +28,8 @@ pub(super) const COMMAND: Command = command! {
     "f" "calculate" Optional "calculate by tag. eg: true | false(default)",
 };
 
-async fn run(call: Call<'_>) -> anyhow::Result<()> {
-    let Call { given, admin, out } = call;
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, given) = (call.admin, call.given);
     let topic = given.value("t").unwrap_or_default();
     let charset = Charset::named(given.value("c").unwrap_or("UTF-8"))?;
     let charset = given.truth("d").then_some(charset);
@@ -54,9 +54,9 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
                 *tags.entry(tag.to_owned()).or_default() += 1;
             }
             match &mut json {
-                Some(json) => json.push(out, &message_text::as_json(message))?,
+                Some(json) => json.push(call.out, &message_text::as_json(message))?,
                 None if prints && !given.has("json") => {
-                    write!(out, "{}", reading::message_line(message, charset))?;
+                    write!(call.out, "{}", reading::message_line(message, charset))?;
                 }
                 None => {}
             }
@@ -67,31 +67,20 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
                  with -b and -e"
             );
         }
-        if matches!(
-            pulled.status,
-            PullStatus::NoNewMessage | PullStatus::OffsetIllegal
-        ) {
+        if reading::is_over(pulled.status) {
             break;
         }
     }
     if let Some(json) = json {
-        json.end(out)?;
+        json.end(call.out)?;
     }
     if !counts {
         return Ok(());
     }
     let tags = most_first(tags);
-    if given.has("json") {
-        let rows = tags
-            .iter()
-            .map(|(tag, count)| json!({"tag": tag, "count": count}));
-        writeln!(out, "{:#}", json!(rows.collect::<Vec<_>>()))?;
-        return Ok(());
-    }
-    for (tag, count) in &tags {
-        writeln!(out, "Tag: {:<30} Count: {count}", visible(tag))?;
-    }
-    Ok(())
+    let row = |(tag, count): &(String, u64)| json!({"tag": tag, "count": count});
+    let line = |(tag, count): &(String, u64)| format!("Tag: {:<30} Count: {count}", visible(tag));
+    call.print_lines(|| tags.iter().map(row).collect(), tags.iter().map(line))
 }
 
 /// The most frequent tag first, equal ones by name.

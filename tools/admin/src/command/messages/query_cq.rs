@@ -51,10 +51,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         consumer_group: given.value("g").map(ToOwned::to_owned),
     };
     let found = call.admin.consume_queue_units(&address, &query).await?;
-    if !call.json(|| json!(found))? {
-        write!(call.out, "{}", text(&found, index))?;
-    }
-    Ok(())
+    call.print(|| json!(found), &text(&found, index))
 }
 
 fn text(found: &QueryConsumeQueueResponseBody, index: i64) -> String {

@@ -40,10 +40,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .flat_map(|message| trace::about(msg_id, message))
         .collect();
     traces.sort_by_key(|it| (it.time_ms, it.kind));
-    if !call.json(|| traces.iter().map(as_json).collect())? {
-        write!(call.out, "{}", tables(&traces))?;
-    }
-    Ok(())
+    call.print(|| traces.iter().map(as_json).collect(), &tables(&traces))
 }
 
 fn as_json(trace: &Trace) -> Value {

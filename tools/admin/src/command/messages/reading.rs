@@ -105,17 +105,25 @@ pub(super) async fn pull(
     let most = end.saturating_sub(offset).clamp(1, PORTION) as i32;
     let mut pulled = consumer.pull(queue, subscription, offset, most).await?;
     pulled.messages.retain(|message| message.queue_offset < end);
-    // RocketMQ's client adds these properties to each message that it pulls.
-    for message in &mut pulled.messages {
-        for (name, offset) in [
-            (properties::MIN_OFFSET, pulled.min_offset),
-            (properties::MAX_OFFSET, pulled.max_offset),
-        ] {
-            let properties = &mut message.properties;
-            properties.insert(name.to_owned(), offset.to_string());
-        }
-    }
+    add_bounds(&mut pulled);
     Ok(pulled)
+}
+
+/// Adds the properties that RocketMQ's client adds to each message that it pulls.
+pub(crate) fn add_bounds(pulled: &mut PullResult) {
+    let bounds = [
+        (properties::MIN_OFFSET, pulled.min_offset),
+        (properties::MAX_OFFSET, pulled.max_offset),
+    ];
+    for message in &mut pulled.messages {
+        let bounds = bounds.map(|(name, offset)| (name.to_owned(), offset.to_string()));
+        message.properties.extend(bounds);
+    }
+}
+
+/// Whether a queue has nothing more to pull.
+pub(super) fn is_over(status: PullStatus) -> bool {
+    matches!(status, PullStatus::NoNewMessage | PullStatus::OffsetIllegal)
 }
 
 /// A queue as Java prints it.

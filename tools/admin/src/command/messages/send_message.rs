@@ -7,6 +7,7 @@ use raftmq_client::local_time::now_ms;
 use raftmq_client::{Message, MessageQueue, Producer, ProducerOptions, SendResult};
 use raftmq_proto::message::name;
 
+use super::check_msg_send_rt::row;
 use super::trace::{self, Sent};
 use super::{Call, Command, reading};
 use crate::command::query_msg_by_id::sent_as_json;
@@ -41,9 +42,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         None => producer.send(message.clone()).await?,
     };
     let took = begun.elapsed();
-    if !call.json(|| sent_as_json(&sent))? {
-        write!(call.out, "{}", table(&sent))?;
-    }
+    call.print(|| sent_as_json(&sent), &table(&sent))?;
     if given.truth("m") {
         let trace = trace::of_send(&Sent {
             message: &message,
@@ -97,18 +96,13 @@ async fn target(producer: &Producer, given: &Given) -> anyhow::Result<Option<Mes
 }
 
 fn table(sent: &SendResult) -> String {
-    let row = |broker: &str, queue: &str, result: &str, id: &str| {
-        format!("{broker:<32}  {queue:<4}  {result:<20}    {id}\n")
-    };
     let queue = &sent.message_queue;
-    let mut text = row("#Broker Name", "#QID", "#Send Result", "#MsgId");
-    text.push_str(&row(
-        &queue.broker_name,
-        &queue.queue_id.to_string(),
-        &sent.status.to_string(),
-        &sent.msg_id,
-    ));
-    text
+    let (id, status) = (queue.queue_id, sent.status.to_string());
+    let head = row("#Broker Name", "#QID", "#Send Result", "#MsgId");
+    format!(
+        "{head}\n{}\n",
+        row(&queue.broker_name, id, status, &sent.msg_id)
+    )
 }
 
 #[cfg(test)]

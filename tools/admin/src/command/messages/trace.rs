@@ -49,15 +49,11 @@ pub(super) fn about(msg_id: &str, stored: &MessageExt) -> Vec<Trace> {
     let body = String::from_utf8_lossy(&stored.body);
     let client_host = stored.born_host.ip().to_string();
     body.split(ENTRY_END)
-        .filter_map(|entry| read(msg_id, entry))
-        .map(|trace| Trace {
-            client_host: client_host.clone(),
-            ..trace
-        })
+        .filter_map(|entry| read(msg_id, entry, &client_host))
         .collect()
 }
 
-fn read(msg_id: &str, entry: &str) -> Option<Trace> {
+fn read(msg_id: &str, entry: &str, client_host: &str) -> Option<Trace> {
     let fields: Vec<&str> = entry.split(FIELD_END).collect();
     let number = |at: usize| fields.get(at)?.parse::<i64>().ok();
     let truth = |at: usize| fields.get(at).map(|text| text.eq_ignore_ascii_case("true"));
@@ -70,32 +66,25 @@ fn read(msg_id: &str, entry: &str) -> Option<Trace> {
     if *fields.get(id_at)? != msg_id {
         return None;
     }
-    Some(match kind {
-        Kind::Pub => Trace {
-            kind,
-            group: (*fields.get(3)?).to_owned(),
-            client_host: String::new(),
-            time_ms: number(1)?,
-            took_ms: number(10)?,
+    let (group, time_ms, took_ms, success) = match kind {
+        Kind::Pub => {
             // Old clients leave the offset id out.
-            success: truth(if fields.len() == 13 { 12 } else { 13 })?,
-        },
-        Kind::Delivery => Trace {
-            kind,
-            group: (*fields.get(3)?).to_owned(),
-            client_host: String::new(),
-            time_ms: number(1)?,
-            took_ms: 0,
-            success: true,
-        },
-        Kind::Sub => Trace {
-            kind,
-            group: fields.get(8).copied().unwrap_or("null").to_owned(),
-            client_host: String::new(),
-            time_ms: number(7).unwrap_or_default(),
-            took_ms: number(3)?,
-            success: truth(4)?,
-        },
+            let success = truth(if fields.len() == 13 { 12 } else { 13 })?;
+            (*fields.get(3)?, number(1)?, number(10)?, success)
+        }
+        Kind::Delivery => (*fields.get(3)?, number(1)?, 0, true),
+        Kind::Sub => {
+            let group = fields.get(8).copied().unwrap_or("null");
+            (group, number(7).unwrap_or_default(), number(3)?, truth(4)?)
+        }
+    };
+    Some(Trace {
+        kind,
+        group: group.to_owned(),
+        client_host: client_host.to_owned(),
+        time_ms,
+        took_ms,
+        success,
     })
 }
 

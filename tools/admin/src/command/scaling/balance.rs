@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::cluster::Group;
 use super::{CLUSTER, DRY_RUN, visible};
-use crate::command::{Call, Command, clusters};
+use crate::command::{Call, Command};
 
 pub(super) const COMMAND: Command = command! {
     "balanceLeaders" as "BalanceLeadersCommand" => run,
@@ -26,17 +26,11 @@ fn host(member: &GroupMember) -> &str {
 
 /// The leader, and the members that may take over. A `preferredLeaderId` would undo a transfer.
 async fn members(group: &Group<'_>) -> anyhow::Result<(GroupMember, Vec<GroupMember>)> {
-    let status = group
-        .call(RemotingCommand::request(request::RAFT_MEMBER_STATUS))
-        .await?;
+    let status = group.query(request::RAFT_MEMBER_STATUS).await?;
     let mut members = GroupMembers::from_json(&status)?.members;
     let leader = members.iter().find(|it| it.role == "leader").cloned();
     let leader = leader.with_context(|| format!("broker group {} has no leader", group.name))?;
-    let config = properties_file::parse(
-        &group
-            .call(RemotingCommand::request(request::GET_BROKER_CONFIG))
-            .await?,
-    );
+    let config = properties_file::parse(&group.query(request::GET_BROKER_CONFIG).await?);
     let is_pinned = config
         .entries
         .iter()
@@ -52,9 +46,8 @@ async fn members(group: &Group<'_>) -> anyhow::Result<(GroupMember, Vec<GroupMem
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
-    let (info, mut groups) = (call.admin.cluster_info().await?, Vec::new());
-    for data in clusters::groups(&info, call.given.required("c"))? {
-        let group = Group::new(call.admin, data);
+    let mut groups = Vec::new();
+    for group in Group::registered(call.admin, call.given.required("c")).await? {
         groups.push((members(&group).await?, group));
     }
     let mut placements = Vec::new();
@@ -64,11 +57,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             candidates: others.iter().chain([leader]).map(host).collect(),
         });
     }
-    let (mut rows, is_dry, is_text) = (
-        Vec::new(),
-        call.given.has("dry-run"),
-        !call.given.has("json"),
-    );
+    let (mut rows, is_dry) = (Vec::new(), call.given.has("dry-run"));
     for (((leader, others), group), target) in groups.iter().zip(plan(&placements)) {
         let Some(next) = others
             .iter()
@@ -84,17 +73,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 .call(RemotingCommand::request(request::RAFT_TRANSFER_LEADER).with_header(&header))
                 .await?;
         }
-        if is_text {
-            let verb = if is_dry { "would move" } else { "moved" };
-            writeln!(
-                call.out,
-                "{verb} the leader of {} from n{} to n{} on {}",
-                visible(&group.name),
-                leader.id,
-                next.id,
-                visible(target)
-            )?;
-        }
+        let verb = if is_dry { "would move" } else { "moved" };
+        let (name, from, to) = (visible(&group.name), leader.id, next.id);
+        let host = visible(target);
+        call.note(format!(
+            "{verb} the leader of {name} from n{from} to n{to} on {host}"
+        ))?;
         rows.push(
             json!({"brokerName": group.name, "from": leader.id, "to": next.id, "host": target}),
         );

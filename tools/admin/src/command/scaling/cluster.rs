@@ -9,10 +9,12 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::table::FEATURE_LEVEL_SCALING;
 use raftmq_scaling::inventory::{AFTER_FIELD, Inventory, PAGES_MAX};
+use raftmq_scaling::retire::Scope;
 use raftmq_scaling::{ACTION_FIELD, Query, Status};
 
 use super::POLL_PAUSE;
 use crate::command::clusters;
+use crate::command::rollout::naming;
 use crate::known_groups::Survey;
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(5);
@@ -57,11 +59,14 @@ impl<'a> Group<'a> {
     /// All broker groups of a cluster, by name. An absent one may have messages of any topic.
     pub(super) async fn all(admin: &'a Admin, cluster: &str) -> anyhow::Result<Vec<Self>> {
         require_registered(admin, Some(cluster)).await?;
+        Self::registered(admin, cluster).await
+    }
+
+    /// The broker groups of a cluster that have a registered member.
+    pub(super) async fn registered(admin: &'a Admin, cluster: &str) -> anyhow::Result<Vec<Self>> {
         let info = admin.cluster_info().await?;
-        Ok(clusters::groups(&info, cluster)?
-            .into_iter()
-            .map(|it| Self::new(admin, it))
-            .collect())
+        let groups = clusters::groups(&info, cluster)?.into_iter();
+        Ok(groups.map(|it| Self::new(admin, it)).collect())
     }
 
     /// The request must be safe to repeat.
@@ -93,20 +98,30 @@ impl<'a> Group<'a> {
         }
     }
 
+    /// As [`call`](Self::call), for a request without fields.
+    pub(crate) async fn query(&self, code: i32) -> anyhow::Result<Vec<u8>> {
+        self.call(RemotingCommand::request(code)).await
+    }
+
     pub(super) async fn status(&self, query: &Query) -> anyhow::Result<Status> {
         let request = RemotingCommand::request(request::RAFT_SCALING_STATUS);
-        Ok(serde_json::from_slice(
-            &self
-                .call(request.with_body(serde_json::to_vec(query)?))
-                .await?,
-        )?)
+        let request = request.with_body(serde_json::to_vec(query)?);
+        Ok(serde_json::from_slice(&self.call(request).await?)?)
+    }
+
+    /// The status, with what a retirement of this scope still waits for.
+    pub(super) async fn remaining(&self, scope: Scope) -> anyhow::Result<Status> {
+        let query = Query {
+            scope: Some(scope),
+            ..Query::default()
+        };
+        self.status(&query).await
     }
 
     pub(super) async fn inventory(&self) -> anyhow::Result<Inventory> {
         let (mut all, mut after) = (Inventory::default(), String::new());
         for _ in 0..PAGES_MAX {
-            let request =
-                RemotingCommand::request(request::RAFT_INVENTORY).with_field(AFTER_FIELD, after);
+            let request = naming(request::RAFT_INVENTORY, AFTER_FIELD, &after);
             match all.add(serde_json::from_slice(&self.call(request).await?)?) {
                 Some(next) => after = next,
                 None => return Ok(all),
@@ -150,15 +165,10 @@ pub(super) fn action(code: i32, action: &str) -> RemotingCommand {
     RemotingCommand::request(code).with_field(ACTION_FIELD, action)
 }
 
-pub(super) fn require_level(
-    Status {
-        broker_name,
-        feature_level,
-        ..
-    }: &Status,
-) -> anyhow::Result<()> {
+pub(super) fn require_level(status: &Status) -> anyhow::Result<()> {
+    let (broker_name, feature_level) = (&status.broker_name, status.feature_level);
     ensure!(
-        *feature_level >= FEATURE_LEVEL_SCALING,
+        feature_level >= FEATURE_LEVEL_SCALING,
         "this needs feature level {FEATURE_LEVEL_SCALING}, and broker group {broker_name} has \
          {feature_level} until all its members are upgraded (see memberStatus)"
     );

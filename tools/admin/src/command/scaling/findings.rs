@@ -13,6 +13,7 @@ use raftmq_scaling::{Query, Status, layout};
 
 use super::cluster::Group;
 use super::status::{resizes, survey};
+use crate::command::clusters;
 use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
 
@@ -161,13 +162,7 @@ pub(crate) async fn reordering(
 ) -> Option<String> {
     let topic = &new.topic_name;
     let route = admin.topic_route(topic).await.ok()?;
-    let old = admin
-        .topic_config(
-            route.broker_datas.first()?.broker_addrs.values().next()?,
-            topic,
-        )
-        .await
-        .ok()?;
+    let old = clusters::first_config(admin, topic, &route).await?;
     let stays = |leader: &String| {
         let group = route
             .broker_datas

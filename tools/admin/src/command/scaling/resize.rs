@@ -24,7 +24,7 @@ use super::cluster::{Group, action, require_level};
 use super::status::awaited;
 use super::{CLUSTER, POLL_PAUSE, Progress, ROUTE_SECONDS, TIMEOUT, visible};
 use crate::command::rollout::naming;
-use crate::command::{Call, Command, clusters};
+use crate::command::{Call, Command};
 use crate::options::Given;
 
 /// Polls in which the broker groups have to drop a cancelled resize.
@@ -58,17 +58,11 @@ struct Survey<'a> {
 
 impl Survey<'_> {
     async fn refresh(&mut self) -> anyhow::Result<()> {
-        let (query, mut requests) = (
-            Query {
-                topics: vec![self.topic.to_owned()],
-                ..Query::default()
-            },
-            Vec::new(),
-        );
-        for group in &self.groups {
-            requests.push(group.status(&query));
-        }
-        self.statuses = try_join_all(requests).await?;
+        let query = Query {
+            topics: vec![self.topic.to_owned()],
+            ..Query::default()
+        };
+        self.statuses = try_join_all(self.groups.iter().map(|it| it.status(&query))).await?;
         Ok(())
     }
 
@@ -198,18 +192,17 @@ impl Survey<'_> {
     }
 
     async fn begin(&self, queues: &BTreeMap<String, u16>, pause_ms: u32) -> anyhow::Result<()> {
-        let (mut consumers, mut order) = (
-            BTreeMap::new(),
-            Order {
-                pause_ms,
-                ..Order::default()
-            },
-        );
         // The time keeps a cancelled resize's number from being used again.
-        order.layout = Layout {
+        let layout = Layout {
             number: now_ms().try_into()?,
             queues: queues.clone(),
         };
+        let mut order = Order {
+            layout,
+            pause_ms,
+            ..Order::default()
+        };
+        let mut consumers = BTreeMap::new();
         for (group, status) in self.groups.iter().zip(&self.statuses) {
             let Some(topic) = status.topics.get(self.topic) else {
                 continue;
@@ -263,10 +256,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .find(|it| given.has(it.0));
     // Ending a resize is the way out when a broker group is lost.
     let groups = match ending {
-        Some(_) => clusters::groups(&admin.cluster_info().await?, cluster)?
-            .into_iter()
-            .map(|it| Group::new(admin, it))
-            .collect(),
+        Some(_) => Group::registered(admin, cluster).await?,
         None => Group::all(admin, cluster).await?,
     };
     let mut survey = Survey {
@@ -301,15 +291,14 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .topics()
             .map(|(status, it)| (&status.broker_name, it.config.write_queue_nums)),
     );
-    if !call.json(|| json!({"topic": topic, "writeQueueNums": queues, "done": is_done}))? {
-        for (name, count) in queues {
-            writeln!(
-                call.out,
-                "topic {topic} has {count} writable queue(s) in {}",
-                visible(name)
-            )?;
-        }
-    }
+    let json = || json!({"topic": topic, "writeQueueNums": queues, "done": is_done});
+    let lines = queues.iter().map(|(name, count)| {
+        format!(
+            "topic {topic} has {count} writable queue(s) in {}",
+            visible(name)
+        )
+    });
+    call.print_lines(json, lines)?;
     ensure!(
         is_done,
         "the resize has not finished; the broker groups continue it, and scalingStatus shows it; \

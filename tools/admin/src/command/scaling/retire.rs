@@ -6,10 +6,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_proto::body::from_json;
-use raftmq_proto::code::request::{RAFT_FORGET_GROUP, RAFT_RETIRE};
+use raftmq_proto::code::request::RAFT_RETIRE;
 use raftmq_proto::units::Unit;
 use raftmq_scaling::retire::{ITEMS_MAX, Remainder, Scope, Stage, obstacles, parse_abandoned};
 use raftmq_scaling::{BEGIN, CANCEL, FINISH, Query, Status};
@@ -19,7 +18,7 @@ use tokio::time::sleep;
 use super::cluster::{Group, action, require_level};
 use super::status::describe;
 use super::{POLL_PAUSE, Progress, ROUTE_SECONDS, TIMEOUT, visible};
-use crate::command::rollout::naming;
+use crate::command::servers::forget_broker_group::tell_members;
 use crate::command::{Call, Command, archive, clusters};
 use crate::known_groups::{self, Survey};
 
@@ -131,11 +130,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .map(|it| format!("remaining: {}", describe(it)))
             .collect(),
     };
-    if !call.json(|| json!({"brokerName": group.name, "stage": stage(&status), "remaining": status.remaining, "abandoned": lost, "archiveObjects": objects}))? {
-        for line in lines {
-            writeln!(call.out, "{}", visible(&line))?;
-        }
-    }
+    let json = json!({
+        "brokerName": group.name, "stage": stage(&status), "remaining": status.remaining,
+        "abandoned": lost, "archiveObjects": objects,
+    });
+    call.print_lines(|| json, lines.iter().map(|line| visible(line)))?;
     ensure!(
         given.has("cancel") || stage(&status) == Some(Stage::Retired),
         "broker group {name} is read-only, and has not retired: repeat the command, or undo it with --cancel"
@@ -148,11 +147,7 @@ async fn abandoned_in(group: &Group<'_>, mut scope: Scope) -> anyhow::Result<Vec
     if std::mem::take(&mut scope.abandoned).is_empty() {
         return Ok(Vec::new());
     }
-    let query = Query {
-        scope: Some(scope),
-        ..Query::default()
-    };
-    let status = group.status(&query).await.context(
+    let status = group.remaining(scope).await.context(
         "the broker group has retired, but the abandoned messages could not be counted: repeat the \
          command with -b, or without --abandon",
     )?;
@@ -178,12 +173,7 @@ async fn drain(
     group.call(action(RAFT_RETIRE, BEGIN)).await?;
     let (began, mut progress, mut was_tried) = (Instant::now(), Progress::default(), false);
     loop {
-        let status = group
-            .status(&Query {
-                scope: Some(scope.clone()),
-                ..Query::default()
-            })
-            .await?;
+        let status = group.remaining(scope.clone()).await?;
         let Some(retirement) = status.retirement else {
             bail!(
                 "the retirement of broker group {} was cancelled",
@@ -232,21 +222,5 @@ async fn forget(admin: &Admin, name: &str) {
             );
         }
     }
-    let (info, mut requests) = (admin.cluster_info().await.unwrap_or_default(), Vec::new());
-    for address in info
-        .broker_addr_table
-        .values()
-        .flat_map(|it| it.broker_addrs.values())
-    {
-        requests.push(admin.invoke(
-            address,
-            naming(RAFT_FORGET_GROUP, "brokerName", name),
-            UNREGISTERED_WITHIN,
-        ));
-    }
-    for error in join_all(requests).await.into_iter().filter_map(Result::err) {
-        eprintln!(
-            "warning: a member may keep the broker group in its gRPC routes for an hour: {error}"
-        );
-    }
+    tell_members(admin, name, UNREGISTERED_WITHIN, |_| false).await;
 }

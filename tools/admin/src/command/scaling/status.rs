@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::cluster::{Group, is_unsupported, require_registered};
 use super::visible;
-use crate::command::{Call, Command};
+use crate::command::{Call, Command, gathered};
 
 pub(super) const COMMAND: Command = command! {
     "scalingStatus" as "ScalingStatusCommand" => run,
@@ -40,20 +40,13 @@ pub(super) async fn survey(
     info: &ClusterInfo,
     query: &Query,
 ) -> (Vec<Status>, anyhow::Result<()>) {
-    let (mut requests, mut found, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
-    for data in info.broker_addr_table.values() {
-        requests.push(ask(Group::once(admin, data), query));
-    }
-    for response in join_all(requests).await {
-        match response {
-            Ok(it) if it.retirement.is_some() || !it.topics.is_empty() || !it.unread.is_empty() => {
-                found.push(it)
-            }
-            Err(error) if !is_unsupported(&error) => outcome = outcome.and(Err(error)),
-            Ok(_) | Err(_) => {}
-        }
-    }
-    (found, outcome)
+    let groups = info.broker_addr_table.values();
+    let mut responses = join_all(groups.map(|it| ask(Group::once(admin, it), query))).await;
+    responses.retain(|response| match response {
+        Ok(it) => it.retirement.is_some() || !it.topics.is_empty() || !it.unread.is_empty(),
+        Err(error) => !is_unsupported(error),
+    });
+    gathered(responses)
 }
 
 pub(super) fn resizes(status: &Status) -> impl Iterator<Item = (&String, &Report)> {
@@ -64,14 +57,11 @@ pub(super) fn resizes(status: &Status) -> impl Iterator<Item = (&String, &Report
 }
 
 pub(super) fn describe(remainder: &Remainder) -> String {
-    let due = remainder
-        .due_ms
-        .map(|ms| LocalTime::from_epoch_ms(ms).to_seconds_text());
-    format!(
-        "{remainder}{}",
-        due.map(|it| format!(", the last due at {it}"))
-            .unwrap_or_default()
-    )
+    let Some(due_ms) = remainder.due_ms else {
+        return remainder.to_string();
+    };
+    let due = LocalTime::from_epoch_ms(due_ms).to_seconds_text();
+    format!("{remainder}, the last due at {due}")
 }
 
 /// What a resize waits for in one broker group.
@@ -119,10 +109,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
     }
     if all.is_empty() && outcome.is_ok() {
-        writeln!(
-            call.out,
-            "no broker group retires, and no topic is being resized"
-        )?;
+        call.note("no broker group retires, and no topic is being resized")?;
     }
     outcome
 }

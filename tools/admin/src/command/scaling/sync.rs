@@ -63,20 +63,14 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
     }
     let row = |(name, copied, it): &(_, _, Difference)| json!({"brokerName": name, "item": it.item, "state": it.state, "copied": copied});
-    if !call.json(|| rows.iter().map(row).collect())? {
-        for (name, copied, it) in &rows {
-            let result = if *copied { "; copied" } else { "" };
-            writeln!(
-                call.out,
-                "{:<20} {:<40} {}{result}",
-                visible(name),
-                visible(&it.item),
-                it.state.describe()
-            )?;
-        }
-        if rows.is_empty() && outcome.is_ok() {
-            writeln!(call.out, "no broker group differs from {from}")?;
-        }
+    let line = |(name, copied, it): &(&String, bool, Difference)| {
+        let (name, item, state) = (visible(name), visible(&it.item), it.state.describe());
+        let result = if *copied { "; copied" } else { "" };
+        format!("{name:<20} {item:<40} {state}{result}")
+    };
+    call.print_lines(|| rows.iter().map(row).collect(), rows.iter().map(line))?;
+    if rows.is_empty() && outcome.is_ok() {
+        call.note(format!("no broker group differs from {from}"))?;
     }
     outcome
 }

@@ -22,10 +22,8 @@ pub(super) fn save(call: &mut Call<'_>, name: &str, document: &Value) -> anyhow:
     let text = format!("{:#}\n", without_nulls(document));
     new_file::write(&path, text.as_bytes())
         .with_context(|| format!("cannot write {}", path.display()))?;
-    if !call.json(|| json!({"path": path}))? {
-        writeln!(call.out, "export {} success", path.display())?;
-    }
-    Ok(())
+    let text = format!("export {} success\n", path.display());
+    call.print(|| json!({"path": path}), &text)
 }
 
 /// The value without members that are null: RocketMQ leaves out what is not set.

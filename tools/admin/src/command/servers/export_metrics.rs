@@ -9,6 +9,7 @@ use raftmq_proto::message::name;
 use serde_json::{Value, json};
 
 use super::{Call, Command, clusters, export, export_metadata};
+use crate::command::live::stats_all::of_day;
 use crate::text::version_name;
 
 pub(super) const COMMAND: Command = command! {
@@ -43,7 +44,7 @@ impl Load {
         let day = |now: &str, before: &str| total(now).saturating_sub(total(before));
         let counted = |stats: Option<BrokerStatsData>| {
             let stats = stats.unwrap_or_default();
-            (stats.stats_minute.tps, of_a_day(&stats))
+            (stats.stats_minute.tps, of_day(&stats))
         };
         Load {
             normal_in: (
@@ -79,14 +80,6 @@ impl Load {
             "scheduleOneDayInNum": self.delayed_in.1,
         })
     }
-}
-
-/// The sum of the longest time that was counted: a broker that started today has none for a day
-/// yet.
-fn of_a_day(stats: &BrokerStatsData) -> i64 {
-    let spans = [stats.stats_day, stats.stats_hour, stats.stats_minute];
-    let sums = spans.map(|span| span.sum);
-    sums.into_iter().find(|sum| *sum != 0).unwrap_or_default()
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

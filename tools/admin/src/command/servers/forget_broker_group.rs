@@ -44,39 +44,40 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             }
         }
     }
-    tell_members(admin, name).await;
+    let is_unsupported = |it: &Error| it.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED);
+    tell_members(admin, name, MEMBER_WITHIN, is_unsupported).await;
     let as_json = || {
         let rows = results.iter().map(|(address, result, error)| {
             json!({"nameServer": address, "result": result, "error": error})
         });
         rows.collect()
     };
-    if !call.json(as_json)? {
-        for (address, result, error) in &results {
-            let cause = error.as_ref().map(|it| format!(": {}", visible(it)));
-            writeln!(
-                call.out,
-                "broker group {} at name server {address}: {result}{}",
-                visible(name),
-                cause.unwrap_or_default()
-            )?;
-        }
-    }
+    let lines = results.iter().map(|(address, result, error)| {
+        let cause = error.as_ref().map(|it| format!(": {}", visible(it)));
+        let (name, cause) = (visible(name), cause.unwrap_or_default());
+        format!("broker group {name} at name server {address}: {result}{cause}")
+    });
+    call.print_lines(as_json, lines)?;
     let context = "not every nameserver has forgotten the group, so repeat the command";
     failure.map_or(Ok(()), |error| Err(error.context(context)))
 }
 
 /// A member that kept the group in its gRPC routes would place keys differently from the others.
-async fn tell_members(admin: &Admin, name: &str) {
+pub(crate) async fn tell_members(
+    admin: &Admin,
+    name: &str,
+    within: Duration,
+    is_harmless: fn(&Error) -> bool,
+) {
     let (info, mut requests) = (admin.cluster_info().await.unwrap_or_default(), Vec::new());
     for group in info.broker_addr_table.values() {
         for address in group.broker_addrs.values() {
             let request = naming(request::RAFT_FORGET_GROUP, "brokerName", name);
-            requests.push(admin.invoke(address, request, MEMBER_WITHIN));
+            requests.push(admin.invoke(address, request, within));
         }
     }
     for error in join_all(requests).await.into_iter().filter_map(Result::err) {
-        if error.code() != Some(response::REQUEST_CODE_NOT_SUPPORTED) {
+        if !is_harmless(&error) {
             eprintln!(
                 "warning: a member may keep the broker group in its gRPC routes for an hour: {error}"
             );

@@ -74,17 +74,13 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
     let (namespace, key) = name(&call)?;
     let value = call.given.value("v").unwrap_or_default();
     set_everywhere(call.admin, namespace, key, Some(value)).await?;
-    if !call.json(|| json!({"namespace": namespace, "key": key, "value": value}))? {
-        writeln!(call.out, "create or update kv config to namespace success.")?;
-    }
-    Ok(())
+    let json = || json!({"namespace": namespace, "key": key, "value": value});
+    call.print(json, "create or update kv config to namespace success.\n")
 }
 
 async fn delete(mut call: Call<'_>) -> anyhow::Result<()> {
     let (namespace, key) = name(&call)?;
     set_everywhere(call.admin, namespace, key, None).await?;
-    if !call.json(|| json!({"namespace": namespace, "key": key}))? {
-        writeln!(call.out, "delete kv config from namespace success.")?;
-    }
-    Ok(())
+    let json = || json!({"namespace": namespace, "key": key});
+    call.print(json, "delete kv config from namespace success.\n")
 }

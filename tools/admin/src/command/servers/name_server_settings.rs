@@ -41,11 +41,8 @@ pub(crate) async fn begin(admin: &Admin) -> anyhow::Result<Rollout> {
 type Settings = BTreeMap<String, String>;
 
 async fn ask_all(admin: &Admin) -> anyhow::Result<Vec<(&String, raftmq_client::Result<Settings>)>> {
-    let (addresses, mut requests) = (addresses(admin)?, Vec::new());
-    for address in addresses {
-        requests.push(admin.name_server_settings(address));
-    }
-    let outcomes = join_all(requests).await;
+    let addresses = addresses(admin)?;
+    let outcomes = join_all(addresses.iter().map(|it| admin.name_server_settings(it))).await;
     Ok(addresses.iter().zip(outcomes).collect())
 }
 
@@ -73,15 +70,13 @@ async fn get(mut call: Call<'_>) -> anyhow::Result<()> {
     for (address, outcome) in ask_all(call.admin).await? {
         all.extend(done.note(outcome).map(|settings| (address, settings)));
     }
-    if call.json(|| json!(all))? {
-        return done.everywhere();
-    }
     for (address, settings) in &all {
-        writeln!(call.out, "============{address}============")?;
+        call.note(format!("============{address}============"))?;
         for (key, value) in settings {
-            writeln!(call.out, "{:<50}=  {}", visible(key), visible(value))?;
+            call.note(format!("{:<50}=  {}", visible(key), visible(value)))?;
         }
     }
+    call.json(|| json!(all))?;
     done.everywhere()
 }
 
@@ -102,19 +97,13 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
     let update = |address| admin.update_name_server_setting(address, key, value);
     rollout.each(&what, addresses, update).await;
     rollout.finish()?;
-    if call.json(|| json!({"nameServers": addresses, "key": key, "value": value}))? {
-        return Ok(());
-    }
     // As in RocketMQ, the addresses are printed only if the command line has them.
     let list = match given.has("n") {
         true => format!("[{}]", addresses.join(", ")),
         false => String::new(),
     };
-    writeln!(
-        call.out,
-        "update name server config success!{list}\n{} : {}",
-        visible(key),
-        visible(value)
-    )?;
-    Ok(())
+    let json = || json!({"nameServers": addresses, "key": key, "value": value});
+    let (key, value) = (visible(key), visible(value));
+    let text = format!("update name server config success!{list}\n{key} : {value}\n");
+    call.print(json, &text)
 }

@@ -7,7 +7,7 @@ use crate::options::{Need, Opt};
 /// Each line is a command: its name, RocketMQ's class, its options (behind a semicolon one without a value), and the reason.
 macro_rules! not_here {
     ($($name:literal $class:literal ($($short:ident $long:ident),* $(; $flag:ident $long_flag:ident)?) $reason:expr;)*) => {
-        pub(super) const COMMANDS: &[Command] = &[$(Command {
+        pub(crate) const COMMANDS: &[Command] = &[$(Command {
             name: $name,
             class: $class,
             description: "Not supported; prints the alternative.",

@@ -6,30 +6,22 @@ use raftmq_client::Admin;
 use serde_json::json;
 
 use super::message_text::visible;
-use super::{Call, Command, Running, name_server_settings, one_line};
-use crate::options::{Need, Opt};
+use super::{Call, Command, name_server_settings, one_line};
 
-const BROKER_NAME: Opt = Opt::value("b", "brokerName", Need::Required, "broker name");
-
-pub(super) const WIPE: Command = Command {
-    name: "wipeWritePerm",
-    class: "WipeWritePermSubCommand",
-    description: "Wipe write perm of broker in all name server you defined in the -n param.",
-    own_options: &[BROKER_NAME],
-    run: |call| -> Running<'_> { Box::pin(run(call, false)) },
+pub(super) const WIPE: Command = command! {
+    "wipeWritePerm" as "WipeWritePermSubCommand" => run(false),
+    "Wipe write perm of broker in all name server you defined in the -n param.",
+    "b" "brokerName" Required "broker name",
 };
 
-pub(super) const ADD: Command = Command {
-    name: "addWritePerm",
-    class: "AddWritePermSubCommand",
-    description: "Add write perm of broker in all name server you defined in the -n param.",
-    own_options: &[BROKER_NAME],
-    run: |call| -> Running<'_> { Box::pin(run(call, true)) },
+pub(super) const ADD: Command = command! {
+    "addWritePerm" as "AddWritePermSubCommand" => run(true),
+    "Add write perm of broker in all name server you defined in the -n param.",
+    "b" "brokerName" Required "broker name",
 };
 
-async fn run(call: Call<'_>, is_writable: bool) -> anyhow::Result<()> {
-    let Call { given, admin, out } = call;
-    let broker_name = given.value("b").unwrap_or_default();
+async fn run(mut call: Call<'_>, is_writable: bool) -> anyhow::Result<()> {
+    let (admin, broker_name) = (call.admin, call.given.required("b"));
     let addresses = name_server_settings::addresses(admin)?;
     check_name(admin, broker_name).await?;
     name_server_settings::begin(admin).await?;
@@ -47,21 +39,14 @@ async fn run(call: Call<'_>, is_writable: bool) -> anyhow::Result<()> {
                 ("Failed".to_owned(), None)
             }
         };
-        if !given.has("json") {
-            writeln!(
-                out,
-                "{verb} write perm of broker[{}] in name server[{address}] {end}",
-                visible(broker_name)
-            )?;
-        }
+        let name = visible(broker_name);
+        call.note(format!(
+            "{verb} write perm of broker[{name}] in name server[{address}] {end}"
+        ))?;
         rows.push(json!({"nameServer": address, "topics": topics}));
     }
-    if given.has("json") {
-        writeln!(out, "{:#}", json!(rows))?;
-    }
-    if !failures.is_empty() {
-        anyhow::bail!("{}", failures.join("; "));
-    }
+    call.json(|| json!(rows))?;
+    anyhow::ensure!(failures.is_empty(), "{}", failures.join("; "));
     Ok(())
 }
 

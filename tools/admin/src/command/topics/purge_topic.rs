@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use raftmq_proto::code::{request, response};
-use raftmq_proto::retention::{BEFORE_FIELD, PURGED_FIELD};
+use raftmq_proto::retention::BEFORE_FIELD;
 use serde_json::json;
 
 use super::{Call, Command, clusters};
+use crate::command::delete_topic::purged;
 use crate::command::rollout::{Rollout, naming};
 use crate::moment;
 
@@ -43,32 +44,19 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .await
         {
             Err(error) if error.code() == Some(response::TOPIC_NOT_EXIST) => Ok(None),
-            outcome => Ok(outcome?
-                .ext_fields
-                .get(PURGED_FIELD)
-                .and_then(|it| it.parse::<u64>().ok())),
+            outcome => Ok(purged(&outcome?)),
         }
     };
-    let done = rollout
-        .each(
-            &format!("purge of topic {topic}"),
-            &leaders.addresses,
-            purge,
-        )
-        .await;
+    let what = format!("purge of topic {topic}");
+    let done = rollout.each(&what, &leaders.addresses, purge).await;
     let done = Vec::from_iter(
         done.into_iter()
             .filter_map(|(address, count)| Some((address, count?))),
     );
     let item = |(address, count): &(&String, u64)| json!({"broker": address, "purged": count});
-    if !call.json(|| done.iter().map(item).collect())? {
-        for (address, count) in &done {
-            writeln!(
-                call.out,
-                "removed {count} message(s) of topic {topic} at {address}"
-            )?;
-        }
-    }
+    let line =
+        |(at, count): &(_, _)| format!("removed {count} message(s) of topic {topic} at {at}");
+    call.print_lines(|| done.iter().map(item).collect(), done.iter().map(line))?;
     rollout.finish_at(&leaders)?;
     ensure!(!done.is_empty(), "topic {topic} does not exist there");
     Ok(())

@@ -26,11 +26,5 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .filter(|(_, names)| names.iter().any(|name| brokers.contains(name.as_str())))
         .map(|(cluster, _)| cluster)
         .collect();
-    if call.json(|| json!(clusters))? {
-        return Ok(());
-    }
-    for cluster in clusters {
-        writeln!(call.out, "{cluster}")?;
-    }
-    Ok(())
+    call.print_lines(|| json!(clusters), &clusters)
 }

@@ -36,10 +36,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         other => anyhow::bail!("option -m {other} is not allowed: put, get or delete"),
     };
-    if !call.json(|| json!({"topic": topic, "orderConf": conf}))? {
-        writeln!(call.out, "{text}")?;
-    }
-    Ok(())
+    call.print_lines(|| json!({"topic": topic, "orderConf": conf}), [text])
 }
 
 async fn set(admin: &Admin, topic: &str, list: Option<&str>) -> anyhow::Result<()> {

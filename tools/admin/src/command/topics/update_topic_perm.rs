@@ -28,10 +28,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         "option -p {perm} is not allowed: 2 (write), 4 (read) or 6 (both)"
     );
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    let (admin, changes) = (
-        call.admin,
-        [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", topic)],
-    );
+    let admin = call.admin;
+    let changes = [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", topic)];
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
     let what = format!("update of topic {topic}");
     let change = |address| update(admin, address, topic, perm);
@@ -46,22 +44,17 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             }
         };
         let before = known.perm;
-        let is_new = before != perm;
         let config = TopicConfig { perm, ..known };
         changed.push(json!({"broker": address, "from": before, "to": perm}));
-        if call.given.has("json") {
+        if before == perm {
+            call.note("new perm equals to the old one!")?;
             continue;
         }
-        if is_new {
-            writeln!(
-                call.out,
-                "update topic perm from {before} to {perm} in {address} success."
-            )?;
-            if call.given.has("b") {
-                writeln!(call.out, "{}", describe(&config))?;
-            }
-        } else {
-            writeln!(call.out, "new perm equals to the old one!")?;
+        call.note(format!(
+            "update topic perm from {before} to {perm} in {address} success."
+        ))?;
+        if call.given.has("b") {
+            call.note(describe(&config))?;
         }
     }
     if let (true, Some(missing)) = (changed.is_empty(), missing) {

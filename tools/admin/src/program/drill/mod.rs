@@ -22,34 +22,26 @@ use raftmq_proto::units::Unit;
 
 use crate::command::one_line;
 use crate::explain::explain;
-use crate::options::{self, COMMON, Given, Need, Opt};
+use crate::options::{self, COMMON, Given, Opt};
 use ledger::{Bodies, Ledger};
 use report::{Report, Verdict};
 
 /// The ledger and the report take up to 100 bytes for each.
 const MESSAGES_MAX: usize = 5_000_000;
 
-const fn option(short: &'static str, long: &'static str, description: &'static str) -> Opt {
-    Opt::value(short, long, Need::Optional, description)
-}
-
 /// The options of `raftmq drill`.
 pub const OPTIONS: [Opt; 11] = [
     COMMON[0],
     COMMON[1],
-    option("t", "topic", "An existing topic, Default: Drill"),
-    option("g", "group", "Consumer group, Default: TOOLS_CONSUMER"),
-    option("w", "threadCount", "Concurrent senders, Default: 8"),
-    option("r", "rate", "Messages per second of all, Default: 200"),
-    option("s", "messageSize", "Bytes of a body, Default: 1024"),
-    option("d", "duration", "Seconds to send, Default: 300"),
-    option(
-        "p",
-        "patience",
-        "Seconds to wait for missing messages, Default: 60",
-    ),
-    option("", "json", "Also write the result to this file as JSON"),
-    option("", "html", "Also write the result to this file as a page"),
+    option! { "t" "topic" Optional "An existing topic, Default: Drill" },
+    option! { "g" "group" Optional "Consumer group, Default: TOOLS_CONSUMER" },
+    option! { "w" "threadCount" Optional "Concurrent senders, Default: 8" },
+    option! { "r" "rate" Optional "Messages per second of all, Default: 200" },
+    option! { "s" "messageSize" Optional "Bytes of a body, Default: 1024" },
+    option! { "d" "duration" Optional "Seconds to send, Default: 300" },
+    option! { "p" "patience" Optional "Seconds to wait for missing messages, Default: 60" },
+    option! { "" "json" Optional "Also write the result to this file as JSON" },
+    option! { "" "html" Optional "Also write the result to this file as a page" },
 ];
 
 struct Plan {

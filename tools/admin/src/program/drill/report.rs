@@ -176,17 +176,10 @@ impl Report {
                 ),
             ),
         ];
-        if let Some(Latency {
-            p50,
-            p99,
-            p999,
-            max,
-        }) = self.latency_ms
-        {
-            rows.push((
-                "latency",
-                format!("p50 {p50:.1}, p99 {p99:.1}, p99.9 {p999:.1}, max {max:.1} ms"),
-            ));
+        if let Some(it) = &self.latency_ms {
+            let (p50, p99, p999, max) = (it.p50, it.p99, it.p999, it.max);
+            let text = format!("p50 {p50:.1}, p99 {p99:.1}, p99.9 {p999:.1}, max {max:.1} ms");
+            rows.push(("latency", text));
         }
         for Pause { at_ms, duration_ms } in &self.pauses {
             rows.push((
@@ -194,16 +187,12 @@ impl Report {
                 format!("{duration_ms} ms, from {:.1} s", f64::from(*at_ms) / 1000.0),
             ));
         }
-        rows.extend(
-            self.lost_messages
-                .iter()
-                .map(|it| ("lost message", it.clone())),
-        );
-        rows.extend(
-            self.unread_queues
-                .iter()
-                .map(|it| ("unread queue", it.clone())),
-        );
+        for (name, lines) in [
+            ("lost message", &self.lost_messages),
+            ("unread queue", &self.unread_queues),
+        ] {
+            rows.extend(lines.iter().map(|it| (name, it.clone())));
+        }
         rows
     }
 }

@@ -85,13 +85,9 @@ pub(in crate::command::live) struct Facts {
 
 impl Facts {
     pub(in crate::command::live) async fn of(admin: &Admin, info: &ClusterInfo) -> Facts {
-        let (mut groups, mut nameservers) = (Vec::new(), Vec::new());
-        for data in info.broker_addr_table.values() {
-            groups.push(group(admin, data));
-        }
-        for address in admin.instance().name_servers().addresses() {
-            nameservers.push(nameserver(admin, address));
-        }
+        let groups = info.broker_addr_table.values().map(|it| group(admin, it));
+        let addresses = admin.instance().name_servers().addresses();
+        let nameservers = addresses.iter().map(|it| nameserver(admin, it));
         let (groups, nameservers) = join(join_all(groups), join_all(nameservers)).await;
         Facts {
             groups,
@@ -196,10 +192,8 @@ async fn member(admin: &Admin, address: &str) -> (Server, Known<GroupMembers>) {
 }
 
 async fn group(admin: &Admin, data: &BrokerData) -> Group {
-    let mut requests = Vec::new();
-    for address in BTreeSet::from_iter(data.broker_addrs.values()) {
-        requests.push(member(admin, address));
-    }
+    let addresses = BTreeSet::from_iter(data.broker_addrs.values());
+    let requests = addresses.into_iter().map(|it| member(admin, it));
     let (mut members, statuses): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
     // The leader endpoint is a second address of one of the members.
     for key in ["leaderEndpoint", "alternateLeaderEndpoint"] {
