@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use raftmq_client::{Admin, Error};
 use raftmq_proto::body::{ClusterInfo, from_json};
@@ -157,11 +158,7 @@ impl Brokers {
         request: &RemotingCommand,
     ) -> Result<Responses<T>> {
         let groups = self.groups().await?;
-        let mut calls = Vec::new();
-        for group in &groups {
-            calls.push(self.fetch(group, request));
-        }
-        let outcomes = join_all(calls).await;
+        let outcomes = join_all(groups.iter().map(|group| self.fetch(group, request))).await;
         Responses::of(groups.into_iter().zip(outcomes))
     }
 }
@@ -209,7 +206,7 @@ impl<T> Responses<T> {
         for (group, outcome) in outcomes {
             match outcome {
                 Ok(value) => found.push((group, value)),
-                Err(error) if error.status == hyper::StatusCode::NOT_FOUND => missing = Some(error),
+                Err(error) if error.status == StatusCode::NOT_FOUND => missing = Some(error),
                 Err(error) => {
                     failures.push(failure(&group.name, &error));
                     let text = format!("{}: {}", group.name, error.text);
@@ -232,6 +229,16 @@ impl<T> Responses<T> {
         let text = |field| failure[field].as_str().unwrap_or_default();
         let text = format!("{}: {}; nothing was done", text("source"), text("error"));
         Err(Failure::upstream(text))
+    }
+}
+
+/// Fails unless the lookup of a name has found nothing.
+pub(crate) fn require_new<T>(lookup: Result<T>, kind: &str, name: &str) -> Result<()> {
+    let text = format!("{kind} '{name}' already exists");
+    match lookup {
+        Err(error) if error.status == StatusCode::NOT_FOUND => Ok(()),
+        Err(error) => Err(error),
+        Ok(_) => Err(Failure::new(StatusCode::CONFLICT, text)),
     }
 }
 

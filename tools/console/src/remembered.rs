@@ -47,11 +47,7 @@ impl Poller {
     }
 
     pub(crate) async fn poll(&self, admin: &Admin) -> Remembered {
-        let mut updates = Vec::new();
-        for name_server in &self.0 {
-            updates.push(name_server.update(admin));
-        }
-        join_all(updates).await;
+        join_all(self.0.iter().map(|it| it.update(admin))).await;
         let (mut groups, mut is_complete) = (Groups::new(), true);
         for name_server in &self.0 {
             match &*name_server.last.lock() {

@@ -52,24 +52,9 @@ pub(super) async fn names(brokers: &Brokers) -> Result<Value> {
     Ok(json!({"clusters": groups.map(|it| it.cluster).collect::<BTreeSet<_>>()}))
 }
 
-pub(super) async fn doctor(brokers: &Brokers) -> Result<Value> {
-    Ok(json!({"findings": Line::new("doctor").json(brokers).await?}))
-}
-
-pub(super) async fn links(brokers: &Brokers) -> Result<Value> {
-    Ok(json!({"links": Line::new("linkStatus").json(brokers).await?}))
-}
-
-pub(super) async fn adoptions(brokers: &Brokers) -> Result<Value> {
-    Ok(json!({"adoptions": Line::new("adoptBroker").json(brokers).await?}))
-}
-
-pub(super) async fn regions(brokers: &Brokers) -> Result<Value> {
-    Ok(json!({"groups": Line::new("regionStatus").json(brokers).await?}))
-}
-
-pub(super) async fn scaling(brokers: &Brokers) -> Result<Value> {
-    Ok(json!({"groups": Line::new("scalingStatus").json(brokers).await?}))
+/// The output of an `mqadmin` command without options, under `key`.
+pub(super) async fn report(brokers: &Brokers, command: &'static str, key: &str) -> Result<Value> {
+    Ok(json!({key: Line::new(command).json(brokers).await?}))
 }
 
 pub(super) async fn archive(brokers: &Brokers, Archived { topic }: Archived) -> Result<Value> {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::Named;
 use super::consumer::config_request;
 use super::mqadmin::{self, Line};
-use crate::brokers::{Brokers, Responses};
+use crate::brokers::{Brokers, Responses, require_new};
 use crate::http::{Failure, Result};
 
 #[derive(Deserialize)]
@@ -51,16 +51,7 @@ pub(super) async fn create(brokers: &Brokers, group: NewGroup) -> Result<Value> 
     let name = group.name.trim();
     name::check_group(name).map_err(|it| Failure::invalid(it.to_string()))?;
     // The command would overwrite the settings of an existing group.
-    match configs(brokers, name).await {
-        Err(error) if error.status == StatusCode::NOT_FOUND => {}
-        Err(error) => return Err(error),
-        Ok(_) => {
-            return Err(Failure::new(
-                StatusCode::CONFLICT,
-                format!("consumer group '{name}' already exists"),
-            ));
-        }
-    }
+    require_new(configs(brokers, name).await, "consumer group", name)?;
     let attributes = lite_attributes(&group)?;
     let line = Line::new("updateSubGroup")
         .with("clusterName", group.cluster)

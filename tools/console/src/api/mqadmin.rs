@@ -14,6 +14,7 @@ use crate::brokers::{BrokerGroup, Brokers};
 use crate::http::{Failure, Result};
 
 /// A command and its options, by their long names.
+#[derive(Default)]
 pub(super) struct Line {
     name: &'static str,
     options: Vec<(&'static str, String)>,
@@ -22,11 +23,9 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn new(name: &'static str) -> Line {
-        let options = Vec::new();
         Line {
             name,
-            options,
-            flag: None,
+            ..Line::default()
         }
     }
 
@@ -102,10 +101,7 @@ pub(super) async fn run(brokers: &Brokers, lines: Vec<Line>) -> Result<Value> {
     let at_once = if is_ordered { 1 } else { lines.len().max(1) };
     let mut outcomes = Vec::new();
     for lines in lines.chunks(at_once) {
-        let mut running = Vec::new();
-        for line in lines {
-            running.push(line.output(brokers));
-        }
+        let running = lines.iter().map(|line| line.output(brokers));
         outcomes.extend(join_all(running).await.into_iter().map(|it| it.1));
     }
     summary(lines.iter().map(Line::shown).zip(outcomes).collect())
@@ -152,12 +148,8 @@ pub(super) async fn run_everywhere(brokers: &Brokers, line: Line) -> Result<Valu
     let clusters: BTreeSet<&str> = groups.iter().map(|it| it.cluster.as_str()).collect();
     if clusters.len() > 1 {
         // All these commands need a super user.
-        check(
-            brokers,
-            &groups,
-            RemotingCommand::request(request::AUTH_UPDATE_USER),
-        )
-        .await?;
+        let change = RemotingCommand::request(request::AUTH_UPDATE_USER);
+        check(brokers, &groups, change).await?;
     }
     let of_cluster = |cluster| {
         let options = line.options.clone();

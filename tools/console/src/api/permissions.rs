@@ -27,11 +27,8 @@ pub(super) async fn show(brokers: &Brokers, query: Query) -> Result<Value> {
     }
     let (mut groups, mut all) = (brokers.groups().await?, None::<Permissions>);
     groups.sort_by(|a, b| a.cluster.cmp(&b.cluster));
-    let (clusters, mut failure) = (
-        Vec::from_iter(groups.chunk_by(|a, b| a.cluster == b.cluster)),
-        None,
-    );
-    for cluster in clusters {
+    let mut failure = None;
+    for cluster in Vec::from_iter(groups.chunk_by(|a, b| a.cluster == b.cluster)) {
         let mut calls = Vec::new();
         for group in cluster {
             calls.push(Box::pin(brokers.fetch::<Permissions>(group, &request)));

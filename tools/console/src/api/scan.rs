@@ -205,10 +205,9 @@ pub(super) async fn queues(
         return Err(Failure::invalid("the time range ends before it starts"));
     }
     let groups = brokers.groups().await?;
-    let mut calls = Vec::new();
-    for group in &groups {
-        calls.push(queues_of(brokers, group, topic, from, to));
-    }
+    let calls = groups
+        .iter()
+        .map(|it| queues_of(brokers, it, topic, from, to));
     let outcomes = futures::future::join_all(calls).await;
     let all = Responses::of(groups.into_iter().zip(outcomes))?;
     match all.found.iter().map(|it| it.1.len()).sum() {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join, join_all};
-use hyper::StatusCode;
 use raftmq_client::{Message, Producer, ProducerOptions};
 use raftmq_proto::body::{
     GroupList, ParentTopicInfo, ProducerTableInfo, TOPIC_SYS_FLAG_UNIT, TOPIC_SYS_FLAG_UNIT_SUB,
@@ -19,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::mqadmin::{self, Line};
 use super::{Named, scan};
-use crate::brokers::{Brokers, Responses, noted};
+use crate::brokers::{Brokers, Responses, noted, require_new};
 use crate::http::{Failure, Result};
 
 const PRODUCER_GROUP: &str = "raftmq-console";
@@ -153,14 +152,7 @@ pub(super) async fn create(brokers: &Brokers, topic: NewTopic) -> Result<Value> 
     let name = topic.name.trim();
     name::check_topic(name).map_err(|it| Failure::invalid(it.to_string()))?;
     // The command would overwrite an existing topic, and could hide its queues.
-    match configs(brokers, name).await {
-        Err(error) if error.status == StatusCode::NOT_FOUND => {}
-        Err(error) => return Err(error),
-        Ok(_) => {
-            let text = format!("topic '{name}' already exists");
-            return Err(Failure::new(StatusCode::CONFLICT, text));
-        }
-    }
+    require_new(configs(brokers, name).await, "topic", name)?;
     let kind = topic.message_type.filter(|it| !it.is_empty());
     if let Some(kind) = kind.as_ref().filter(|it| it.contains(',')) {
         return Err(Failure::invalid(format!("'{kind}' is not a message type")));
@@ -226,27 +218,16 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
     mqadmin::run(brokers, lines).await
 }
 
-pub(super) async fn delete(brokers: &Brokers, Named { name }: Named) -> Result<Value> {
-    remove(brokers, "deleteTopic", name).await
-}
-
-pub(super) async fn purge(brokers: &Brokers, Named { name }: Named) -> Result<Value> {
-    remove(brokers, "purgeTopic", name).await
-}
-
 /// Runs a command that needs `Delete` in each cluster that has the topic.
-async fn remove(brokers: &Brokers, command: &'static str, name: String) -> Result<Value> {
+pub(super) async fn remove(brokers: &Brokers, command: &'static str, it: Named) -> Result<Value> {
+    let Named { name } = it;
     let configs = configs(brokers, &name).await?.complete()?;
     let clusters: BTreeSet<String> = configs.into_iter().map(|it| it.0.cluster).collect();
     if clusters.len() > 1 {
         let mut groups = brokers.known();
         groups.retain(|it| clusters.contains(&it.cluster));
-        mqadmin::check(
-            brokers,
-            &groups,
-            about(request::DELETE_TOPIC_IN_BROKER, &name),
-        )
-        .await?;
+        let change = about(request::DELETE_TOPIC_IN_BROKER, &name);
+        mqadmin::check(brokers, &groups, change).await?;
     }
     let line = |cluster| {
         let line = Line::new(command).with("clusterName", cluster);

@@ -202,11 +202,8 @@ impl Shared {
     }
 
     async fn runtimes(&self, addresses: &[String]) -> Vec<Runtime> {
-        let mut calls = Vec::new();
-        for address in addresses {
-            let call = self.brokers.admin.broker_runtime(address);
-            calls.push(timeout(SAMPLE_TIMEOUT, call));
-        }
+        let runtime = |address| timeout(SAMPLE_TIMEOUT, self.brokers.admin.broker_runtime(address));
+        let calls = addresses.iter().map(String::as_str).map(runtime);
         let responses = join_all(calls).await.into_iter().flatten().flatten();
         responses.map(|it| it.table).collect()
     }
