@@ -81,6 +81,16 @@ nodeProxy:
   resources:
     requests: {cpu: 50m, memory: 64Mi}
   priorityClassName: ""
+  # Every node with clients needs a proxy, and `helm upgrade --wait` waits for all of them.
+  tolerations: [{operator: Exists}]
+  # Virtual nodes run no DaemonSet.
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms:
+          - matchExpressions:
+              - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+              - {key: type, operator: NotIn, values: [virtual-kubelet]}
 
 # Who may connect to the pods. The lists have the form of a NetworkPolicy's `from`.
 networkPolicy:
@@ -186,7 +196,7 @@ metrics:
   podMonitor: false
   podMonitorLabels: {}
 
-# 900 is the image's user.
+# 900 is the image's user. On OpenShift, set the three IDs to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 900

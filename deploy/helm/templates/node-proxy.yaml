@@ -96,7 +96,12 @@ spec:
     spec:
       {{- include "raftmq.podSettings" . | nindent 6 }}
       nodeSelector: {kubernetes.io/os: linux}
-      tolerations: [{operator: Exists}]
+      {{- /* A release of an earlier chart that is upgraded with --reuse-values lacks both. */}}
+      {{- $all := list (dict "operator" "Exists") }}
+      tolerations: {{ hasKey $values "tolerations" | ternary $values.tolerations $all | toJson }}
+      {{- with $values.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
       {{- with $values.priorityClassName }}
       priorityClassName: {{ toJson . }}
       {{- end }}

@@ -232,6 +232,26 @@ def check_policies(tools: Tools) -> None:
             check(found == [special.get(port["name"], clients)], f"{name}, {port}: {found}")
 
 
+def check_placement(tools: Tools) -> None:
+    """The node proxies can leave nodes out, and the platform can choose the user."""
+
+    def pods(**values: Json) -> dict[str, Json]:
+        objects = render(tools, {**RESILIENT, **values}).items()
+        templates = {name: it.get("spec", {}).get("template") for (_, name), it in objects}
+        return {name: it["spec"] for name, it in templates.items() if it}
+
+    proxy = pods()["r-node-proxy"]
+    is_everywhere = proxy["tolerations"] == [{"operator": "Exists"}]
+    check(is_everywhere and "fargate" in str(proxy["affinity"]), f"by default: {proxy}")
+    narrow: dict[str, object] = {**RESILIENT["nodeProxy"], "tolerations": [], "affinity": None}
+    proxy = pods(nodeProxy=narrow)["r-node-proxy"]
+    check(proxy["tolerations"] == [] and "affinity" not in proxy, f"narrowed: {proxy}")
+    ids = dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"))
+    for name, pod in pods(podSecurityContext=ids).items():
+        context = pod["securityContext"]
+        check(context["runAsNonRoot"] and not ids.keys() & context, f"{name} has {context}")
+
+
 def check_chart(work: Path) -> None:
     tools = Tools(work, "mq")
     must(*tools.helm, "lint", "--strict", *tools.chart({}))
@@ -243,6 +263,7 @@ def check_chart(work: Path) -> None:
     check_regions(tools)
     check_archive(tools)
     check_policies(tools)
+    check_placement(tools)
     objects = render(tools, {**CONFIGURED, "metrics": {"podMonitor": True}})
     monitor = objects["PodMonitor", "r"]["spec"]
     for name in ("r-namesrv", "r-no"):
