@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Writes an OCI archive with an image for each archive that package.sh has put into a directory.
+Each architecture also gets an archive of its own, which every version of `docker load` accepts.
 
 The base is unpacked from Debian's packages by mmdebstrap. No program of the image is run, so this
 needs neither a container engine nor an emulator.
@@ -16,6 +17,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +28,7 @@ PACKAGES = (
     "libc-bin,libstdc++6,mawk,procps,sed,tar,tzdata,util-linux"
 )
 MEDIA = "application/vnd.oci.image"
+TAG = "localhost/raftmq:{}"
 UID = 900
 Json = dict[str, Any]
 
@@ -124,6 +127,22 @@ def add_image(layout: Path, archive: Path, architecture: str) -> Json:
     return add_document(layout, "manifest.v1+json", manifest) | {"platform": platform}
 
 
+def blob_path(descriptor: Json) -> str:
+    return f"blobs/{descriptor['digest'].replace(':', '/')}"
+
+
+def pack(output: Path, layout: Path, top: Json, version: str, blobs: Sequence[str] = ()) -> None:
+    """Writes an archive whose tag names `top`, with these blobs or else with all."""
+    names = ("org.opencontainers.image.ref.name", "io.containerd.image.name")
+    tagged = top | {"annotations": dict.fromkeys(names, TAG.format(version))}
+    (layout / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [tagged]}))
+    (layout / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
+    documents = sorted(it.name for it in layout.iterdir() if it.is_file())
+    with tarfile.open(output, "w") as files:
+        for part in [*(blobs or ["blobs"]), *documents]:
+            files.add(layout / part, part, filter=with_owner)
+
+
 def write(output: Path, version: str, archives: dict[str, Path]) -> None:
     with tempfile.TemporaryDirectory() as work:
         # apt downloads as another user.
@@ -132,13 +151,16 @@ def write(output: Path, version: str, archives: dict[str, Path]) -> None:
         (layout / "blobs/sha256").mkdir(parents=True)
         images = [add_image(layout, archive, name) for name, archive in archives.items()]
         index = add_document(layout, "index.v1+json", {"manifests": images})
-        names = ("org.opencontainers.image.ref.name", "io.containerd.image.name")
-        index["annotations"] = dict.fromkeys(names, f"localhost/raftmq:{version}")
-        (layout / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [index]}))
-        (layout / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
-        with tarfile.open(output, "w") as files:
-            for part in sorted(layout.iterdir()):
-                files.add(part, part.name, filter=with_owner)
+        pack(output, layout, index, version)
+        for image, archive in zip(images, archives.values(), strict=True):
+            manifest = json.loads((layout / blob_path(image)).read_text())
+            parts = [manifest["config"], *manifest["layers"]]
+            # Docker's classic image store reads only this file, and has one architecture per tag.
+            config, *layers = map(blob_path, parts)
+            entry = {"Config": config, "RepoTags": [TAG.format(version)], "Layers": layers}
+            (layout / "manifest.json").write_text(json.dumps([entry]))
+            own = archive.with_name(archive.name.replace(".tar.gz", "-docker.tar"))
+            pack(own, layout, image, version, [blob_path(image), config, *layers])
 
 
 def main() -> None:
@@ -156,10 +178,9 @@ def main() -> None:
     os.umask(0o022)
     output = directory / f"raftmq-{version}-image.tar"
     write(output, version, archives)
-    sums = directory / "SHA256SUMS"
-    lines = sums.read_text().splitlines() if sums.exists() else []
-    own = f"{hashlib.sha256(output.read_bytes()).hexdigest()}  {output.name}\n"
-    sums.write_text("\n".join([*(it for it in lines if not it.endswith(output.name)), own]))
+    names = sorted(it.name for it in directory.glob("raftmq-*"))
+    with (directory / "SHA256SUMS").open("w") as sums:
+        subprocess.run(["sha256sum", *names], cwd=directory, stdout=sums, check=True)
     print(f"{output} has images for {' and '.join(archives)}")
 
 
