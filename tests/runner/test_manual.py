@@ -22,6 +22,12 @@ def prose(page):
     return BLOCK.sub("", page.read_text())
 
 
+def words(page):
+    """Without table bars, bullets, pictures, and diagrams that are drawn with characters."""
+    text = BLOCK.sub(lambda it: "" if re.search("[─│]", it[0]) else it[0], page.read_text())
+    return sum(bool(it.strip("|-")) for it in re.sub(r"(?m)^!\[.*", "", text).split())
+
+
 def anchors(page):
     headings = re.findall(r"(?m)^#+ (.*)", prose(page))
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
@@ -48,13 +54,10 @@ class Manual(unittest.TestCase):
 
     def test_the_first_four_parts_are_short(self):
         names = ["README.md", *(name for names in list(parts().values())[:4] for name in names)]
-        words = sum(len((DOCS / name).read_text().split()) for name in names)
-        self.assertLessEqual(words, WORDS_MAX)
+        self.assertLessEqual(sum(words(DOCS / name) for name in names), WORDS_MAX)
 
     def test_the_whole_manual_is_short(self):
-        texts = (page.read_text() for page in DOCS.glob("*.md"))
-        words = sum(bool(word.strip("|-")) for text in texts for word in text.split())
-        self.assertLessEqual(words, TOTAL_WORDS_MAX)
+        self.assertLessEqual(sum(map(words, DOCS.glob("*.md"))), TOTAL_WORDS_MAX)
 
     def test_links_resolve(self):
         broken = []
