@@ -1,12 +1,13 @@
 #!/bin/bash
 # Builds the portable raftmq for x86_64 with profile-guided optimization, and prints its directory.
 # A first build counts its branches under the benchmarks, and a second one is optimized for them.
+# The counts differ from run to run, so `guided.sh PROFILE` takes those of an earlier one.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 # shellcheck source=deploy/toolchain/functions.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
-[ $# = 0 ] || die "usage: guided.sh, without arguments"
+[ $# -le 1 ] || die "usage: guided.sh [PROFILE]"
 WORK="$(mktemp -d)"
 trap 'rm -rf "$WORK"' EXIT
 
@@ -16,6 +17,11 @@ build() {
     local IFS=$'\x1f'
     CARGO_ENCODED_RUSTFLAGS="$*$IFS-Cllvm-args=-disable-vp" "$HERE/portable.sh" x86_64
 }
+
+if [ $# = 1 ]; then
+    build "-Cprofile-use=$(realpath -e -- "$1")"
+    exit
+fi
 
 # Brokers run no exit handlers, so their counters have to be in a mapped file: see %c below.
 # Such a build keeps unused code, which refers to parts of RocksDB that rocksdb.sh omits.

@@ -1,5 +1,6 @@
 #!/bin/bash
 # Writes the list of the dependencies in the binary, and their licence texts, into a directory.
+# A Cargo.lock with only those crates goes there too, for the tools that write SBOMs or scan them.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 # shellcheck source=deploy/bin/common.sh
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
@@ -8,9 +9,17 @@ set -euo pipefail
 [ $# = 1 ] || die "usage: licenses.sh DIRECTORY"
 LIST="$1/THIRD-PARTY-LICENSES.md" TEXTS="$1/THIRD-PARTY-NOTICES.txt"
 SOURCES="${CARGO_HOME:-$HOME/.cargo}/registry/src"
-CRATES="$(cargo tree --manifest-path "$PROJECT/Cargo.toml" --locked --package raftmq \
+ALL="$(cargo tree --manifest-path "$PROJECT/Cargo.toml" --locked --package raftmq \
     --edges normal,no-proc-macro --prefix none --no-dedupe --format '{p}|{l}' \
-    | grep -v '^raftmq' | LC_ALL=C sort -u)"
+    | LC_ALL=C sort -u)"
+CRATES="$(grep -v '^raftmq' <<< "$ALL")"
+
+# A paragraph of the file is one package. Its list of dependencies would name omitted ones.
+ALL="$ALL" awk -v RS= -v ORS='\n\n' '
+    { split($0, quoted, "\""); sub(/\ndependencies = .*/, "") }
+    NR == 1 || index("\n" ENVIRON["ALL"], "\n" quoted[2] " v" quoted[4] "|") \
+        || index("\n" ENVIRON["ALL"], "\n" quoted[2] " v" quoted[4] " ")
+' "$PROJECT/Cargo.lock" > "$1/Cargo.lock"
 
 texts_in() {
     find "$1" -maxdepth 3 -type f -regextype posix-extended \

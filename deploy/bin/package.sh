@@ -1,26 +1,55 @@
 #!/bin/bash
 # Builds packages that need no toolchain; docs/install.md lists them. They are for this machine's
 # architecture and libraries or, with --portable, for x86-64 and ARM64 with glibc 2.17.
+# --profile names the optimization profile of a release, to build its x86-64 tarball again.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/common.sh"
 set -euo pipefail
 
-PORTABLE=false TO=""
-for word in "$@"; do
-    if [ "$word" = --portable ]; then
+PORTABLE=false TO="" PROFILE=""
+USAGE="usage: package.sh [--portable [--profile FILE]] [DIRECTORY]"
+while [ $# != 0 ]; do
+    if [ "$1" = --portable ]; then
         PORTABLE=true
-    elif [[ -z "$TO" && "$word" != -* ]]; then
-        TO="$word"
+    elif [[ "$1" = --profile && $# != 1 ]]; then
+        PROFILE="$(realpath -e -- "$2")" && shift
+    elif [[ -z "$TO" && "$1" != -* ]]; then
+        TO="$1"
     else
-        die "usage: package.sh [--portable] [DIRECTORY]; the default is $CARGO_TARGET_DIR/package"
+        die "$USAGE; the default is $CARGO_TARGET_DIR/package"
     fi
+    shift
 done
+if [ -n "$PROFILE" ] && { ! $PORTABLE || [ -n "${RAFTMQ_BIN_DIR:-}" ]; }; then
+    die "--profile needs --portable, and no RAFTMQ_BIN_DIR"
+fi
 mkdir -p "${TO:=$CARGO_TARGET_DIR/package}"
 TO="$(cd "$TO" && pwd)"
 VERSION="$(sed -n 's/^version = "\(.*\)"/\1/p' "$PROJECT/Cargo.toml" | head -1)"
 WORK="$(mktemp -d)"
 trap 'rm -rf "$WORK"' EXIT
 umask 022
+# Every file has the time of the commit, so that two builds give the same archive.
+COMMIT="$(git -C "$PROJECT" log -1 --format='%H %ct' 2> /dev/null || echo "unknown 0")"
+export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-${COMMIT#* }}"
+
+# archive DIRECTORY COMPRESSOR: writes a directory of $WORK as a tarball into $TO.
+archive() {
+    tar -C "$WORK" --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" --mode=u+w,go=rX \
+        --owner=0 --group=0 --numeric-owner -c "$1" | $2 --no-name > "$TO/$1.tar.gz"
+}
+
+# Prints what has gone into the binary of an architecture.
+inputs() {
+    echo "commit ${COMMIT% *}$(git -C "$PROJECT" diff --quiet HEAD 2> /dev/null || echo ' modified')"
+    echo "SOURCE_DATE_EPOCH $SOURCE_DATE_EPOCH"
+    if [[ -n "$PROFILE" && "$1" = x86_64 ]]; then
+        echo "profile sha256:$(sha256sum < "$PROFILE" | cut -d' ' -f1)"
+    fi
+    if $PORTABLE && [ -z "${RAFTMQ_BIN_DIR:-}" ]; then
+        basename -s .json "$PORTABLE_TOOLS"/conda-meta/*.json | LC_ALL=C sort | sed 's/^/tool /'
+    fi
+}
 
 require_portable() {
     local allowed='NEEDED +(lib(c|m|dl|rt|util|pthread)|ld-linux-[a-z0-9-]+)\.so' needs
@@ -53,14 +82,15 @@ package() {
     cp -r "$PROJECT/docs/zh-CN" "$ROOT/docs"
     cp "$PROJECT"/{deploy/package/README.md,CHANGELOG.md,SECURITY.md,LICENSE} "$ROOT"
     "$HERE/licenses.sh" "$ROOT"
+    inputs "$ARCH" > "$ROOT/BUILD-INPUTS"
     "$NATIVE" completion bash >"$ROOT/completions/raftmq.bash"
     "$NATIVE" completion zsh >"$ROOT/completions/_raftmq"
     "$NATIVE" completion fish >"$ROOT/completions/raftmq.fish"
     (cd "$ROOT" && find . -type f -printf '%P\0' | LC_ALL=C sort -z | xargs -0 sha256sum) >"$WORK/sums"
     mv "$WORK/sums" "$ROOT/SHA256SUMS"
 
-    tar -C "$WORK" --owner=0 --group=0 -czf "$TO/$NAME.tar.gz" "$NAME"
-    tar -C "$WORK" --owner=0 --group=0 --use-compress-program='gzip -1' -cf "$TO/$NAME-symbols.tar.gz" "$NAME-symbols"
+    archive "$NAME" gzip
+    archive "$NAME-symbols" "gzip -1"
     cp "$ROOT/lib/raftmq" "$TO/raftmq-try-$VERSION-$ARCH"
     cp "$ROOT"/THIRD-PARTY-* "$TO"
     "$PROJECT/deploy/package/system.sh" "$ROOT" "$VERSION" "$ARCH" "$TO"
@@ -68,10 +98,15 @@ package() {
 
 if $PORTABLE && [ -z "${RAFTMQ_BIN_DIR:-}" ]; then
     hash dpkg-deb rpmbuild || die "install dpkg-deb and rpmbuild; on Debian, the package rpm"
-    NATIVE="$("$HERE/guided.sh")/raftmq"
-    ARM="$("$HERE/portable.sh" aarch64)/raftmq"
-    package x86_64 "$NATIVE" objcopy
-    package aarch64 "$ARM" "$PORTABLE_TOOLS/bin/aarch64-conda-linux-gnu-objcopy"
+    NATIVE="$("$HERE/guided.sh" ${PROFILE:+"$PROFILE"})/raftmq"
+    OBJCOPY="$PORTABLE_TOOLS/bin/ARCH-conda-linux-gnu-objcopy" AGAIN="$PROFILE"
+    PROFILE="${PROFILE:-$(dirname "$NATIVE")/../raftmq.profdata}"
+    package x86_64 "$NATIVE" "${OBJCOPY/ARCH-conda/x86_64-conda}"
+    cp "$PROFILE" "$WORK/out/raftmq-$VERSION-x86_64.profdata"
+    if [ -z "$AGAIN" ]; then
+        ARM="$("$HERE/portable.sh" aarch64)/raftmq"
+        package aarch64 "$ARM" "${OBJCOPY/ARCH-conda/aarch64-conda}"
+    fi
 else
     [ -n "${RAFTMQ_BIN_DIR:-}" ] || "$HERE/build.sh" --dist >&2
     NATIVE="${RAFTMQ_BIN_DIR:-$CARGO_TARGET_DIR/dist}/raftmq"

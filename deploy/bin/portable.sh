@@ -31,8 +31,25 @@ export "CC_${TARGET//-/_}=$PREFIX-gcc" "AR_${TARGET//-/_}=$PREFIX-ar"
 export "BINDGEN_EXTRA_CLANG_ARGS_${TARGET//-/_}='--sysroot=$PORTABLE_TOOLS/$PREFIX/sysroot'"
 cd "$PROJECT"
 
+# The binary names its source files, and must not depend on where they were. A later rule wins.
+RUST_FLAGS=() C_FLAGS="" SEPARATOR=$'\x1f'
+for rule in "$PROJECT=/raftmq" "${CARGO_HOME:-$HOME/.cargo}=/cargo" "$PORTABLE_TOOLS=/tools" \
+    "$CARGO_TARGET_DIR=/target"; do
+    RUST_FLAGS+=("--remap-path-prefix=$rule") C_FLAGS+=" '-ffile-prefix-map=$rule'"
+done
+# The directory of a registry's sources has the name of its host, which may be a mirror.
+cargo fetch --locked >&2
+for sources in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do
+    RUST_FLAGS+=("--remap-path-prefix=$sources=/crates")
+    C_FLAGS+=" '-ffile-prefix-map=$sources=/crates'"
+done
+CARGO_ENCODED_RUSTFLAGS="${CARGO_ENCODED_RUSTFLAGS:+$CARGO_ENCODED_RUSTFLAGS$SEPARATOR}$(
+    IFS="$SEPARATOR" && echo "${RUST_FLAGS[*]}"
+)"
+export CARGO_ENCODED_RUSTFLAGS CC_SHELL_ESCAPED_FLAGS=1 "CFLAGS_${TARGET//-/_}=$C_FLAGS"
+
 VERSION="$(rocksdb_version "$PROJECT")"
-export ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$PORTABLE_TOOLS/rocksdb-$VERSION-$ARCH"
+export ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$PORTABLE_TOOLS/rocksdb-$VERSION-$ARCH-remapped"
 [ -f "$ROCKSDB_LIB_DIR/librocksdb.a" ] \
     || CXX="$PREFIX-g++" AR="$PREFIX-ar" "$HERE/rocksdb.sh" "$VERSION" "$ROCKSDB_LIB_DIR" -O2 >&2
 # Rust asks for these two as shared libraries. The linker looks here first, and takes static ones.

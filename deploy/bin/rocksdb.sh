@@ -23,6 +23,8 @@ FLAGS=("$LEVEL" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w
     -I "$CRATE/rocksdb/include" -I "$CRATE/rocksdb" -I "$CRATE" -I "$LZ4"
     -DLZ4=1 -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
     -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)
+# The library names its source files, and must not depend on where they were.
+FLAGS+=("-ffile-prefix-map=$FOLDER=/rocksdb-units" "-ffile-prefix-map=${CRATE%/*}=/crates")
 case "$("${CXX:-c++}" -dumpmachine)" in
     x86_64-*) FLAGS+=(-march=x86-64 -msse2) ;;
     aarch64-*) FLAGS+=(-march=armv8-a+crc+aes+crypto) ;;
@@ -61,6 +63,6 @@ find "$WORK" -name '*.cc' -print0 | xargs -0 -P "$(build_jobs /)" -I '{}' bash -
     || die "a compiler failed; if it ran out of memory, run this again with CARGO_BUILD_JOBS=1"
 
 rm -f "$WORK/librocksdb.a"
-"${AR:-ar}" crs "$WORK/librocksdb.a" "$WORK"/*.o
+"${AR:-ar}" crsD "$WORK/librocksdb.a" "$WORK"/*.o
 mv "$WORK/librocksdb.a" "$FOLDER"
 rm -r "$WORK"

@@ -69,7 +69,7 @@ def parse() -> argparse.Namespace:
         default="ours",
         help="the cluster under test; stock is RocketMQ, to check the cases themselves",
     )
-    parser.add_argument("--record", action="store_true", help="differential cases first record RocketMQ again")
+    parser.add_argument("--record", action="store_true", help="record the reference results again")
     parser.add_argument("--list", action="store_true", help="print the names of the cases and exit")
     parser.add_argument("--keep", action="store_true", help="keep logs and stores when all passed")
     parser.add_argument("--except", dest="without", metavar="CASE", nargs="+", default=[], help="leave these out")
