@@ -1,8 +1,7 @@
 //! `storetool dump`: the entries of one segment file.
 
-use std::path::Path;
-
 use anyhow::{Context as _, bail, ensure};
+use clap::ArgMatches;
 use raftmq_proto::command::{Command, OffsetRow, Op, Write};
 use raftmq_proto::message::properties;
 use raftmq_proto::message::record::{RecordRef, records};
@@ -13,18 +12,22 @@ use raftmq_store::inspect::{Found, SegmentName, SegmentScan};
 use serde_json::{Value, json};
 
 use super::output::Output;
+use super::{flag, number_option, path, path_arg};
 
-#[derive(Default)]
-pub(crate) struct Options {
-    /// Position to begin at.
-    pub(crate) from: Option<u64>,
-    /// Entries to print at most.
-    pub(crate) count: Option<u64>,
-    /// Whether to print records too.
-    pub(crate) records: bool,
+pub(crate) fn command() -> clap::Command {
+    clap::Command::new("dump")
+        .about("Prints the entries of a segment file, also while its member runs")
+        .args([
+            path_arg("segment", "FILE")
+                .help("Commit log segment file, with its original 20-digit name"),
+            number_option("from", "POSITION").help("Start at this log position"),
+            number_option("count", "N").help("Maximum number of entries to print"),
+            flag("records").help("Also print the message records of each entry"),
+        ])
 }
 
-pub(crate) fn run(path: &Path, options: &Options, out: &mut Output) -> anyhow::Result<()> {
+pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
+    let path = &path(given, "segment");
     let start = SegmentName::start_of(path).with_context(|| {
         format!(
             "{}: a segment file is named by its position, in 20 digits",
@@ -35,7 +38,7 @@ pub(crate) fn run(path: &Path, options: &Options, out: &mut Output) -> anyhow::R
         std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(meta.is_file(), "{} is not a file", path.display());
     let end = start + meta.len();
-    let from = options.from.unwrap_or(start);
+    let from = given.get_one("from").copied().unwrap_or(start);
     ensure!(
         (start..=end).contains(&from),
         "--from {from}: {} contains positions {start} to {end}",
@@ -43,7 +46,7 @@ pub(crate) fn run(path: &Path, options: &Options, out: &mut Output) -> anyhow::R
     );
     let mut scan = SegmentScan::open(path, start, meta.len())?;
     let mut last: Option<Header> = None;
-    let mut left = options.count.unwrap_or(u64::MAX);
+    let mut left = given.get_one("count").copied().unwrap_or(u64::MAX);
     out.text(format!(
         "{:>12} {:>6} {:>16} {:>10}  {:<10} {:<5} chain",
         "index", "term", "position", "size", "kind", "crc"
@@ -55,7 +58,7 @@ pub(crate) fn run(path: &Path, options: &Options, out: &mut Output) -> anyhow::R
                 if header.position >= from {
                     left -= 1;
                     entry(&header, true, chain(last.as_ref(), &header), out)?;
-                    if options.records {
+                    if given.get_flag("records") {
                         contents(&header, &raw, out)?;
                     }
                 }

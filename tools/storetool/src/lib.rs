@@ -23,30 +23,30 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use raftmq_broker::config::Config;
 use raftmq_broker::config::checked::{self, Environment};
+use raftmq_broker::options::store_options;
 use raftmq_proto::table;
 use raftmq_store::disk::{Disk as _, RealDisk};
 use raftmq_store::inspect::Marks;
+use raftmq_store::{FlushMode, State, StoreOptions};
 use serde_json::{Map, Value};
 
 use output::Output;
 
 /// Runs the tool; the arguments begin with the program's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let matches = match command().try_get_matches_from(arguments) {
-        Ok(matches) => matches,
-        Err(error) => error.exit(),
-    };
+    let matches = command().get_matches_from(arguments);
     let mut out = Output::stdout(json(&matches));
     match run(&matches, &mut out) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         // The reader of the output has closed it.
-        Err(error) if output::is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) if raftmq_admin::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("storetool: {}", format!("{error:#}").replace('\n', "; "));
             ExitCode::from(2)
@@ -57,28 +57,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Runs a command; false when it found something wrong.
 fn run(matches: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
     match matches.subcommand() {
-        Some(("dump", given)) => {
-            let number = |name: &str| given.get_one::<u64>(name).copied();
-            let options = dump::Options {
-                from: number("from"),
-                count: number("count"),
-                records: given.get_flag("records"),
-            };
-            dump::run(&path(given, "segment"), &options, out).map(|()| true)
-        }
+        Some(("dump", given)) => dump::run(given, out).map(|()| true),
         Some(("verify", given)) => verify::run(&StorePaths::of(given)?, out),
         Some(("marks", given)) => marks::run(&StorePaths::of(given)?, out).map(|()| true),
-        Some(("import", given)) => {
-            let options = import::Options {
-                from: path(given, "from"),
-                log: given.get_one::<PathBuf>("from-commitlog").cloned(),
-                conf: path(given, "conf"),
-                dry_run: given.get_flag("dry-run"),
-                committed_only: given.get_flag("committed-only"),
-                skip_damaged: given.get_flag("skip-damaged"),
-            };
-            import::run(&options, out).map(|()| true)
-        }
+        Some(("import", given)) => import::run(given, out).map(|()| true),
         Some(("export", given)) => export::run(given, out).map(|()| true),
         Some(("backup", given)) => backup::create(given, out).map(|()| true),
         Some(("verify-backup", given)) => backup::verify(given, out),
@@ -143,6 +125,24 @@ fn require_space(dir: &Path, needed: u64, command: &str) -> anyhow::Result<()> {
         existing.display()
     );
     Ok(())
+}
+
+/// The options of a store that a command creates.
+fn new_store_options(conf: &Config) -> StoreOptions {
+    // One flush at the end is enough: no member starts with an unfinished store.
+    let interval = Duration::from_millis(500);
+    StoreOptions {
+        flush: FlushMode::Async { interval },
+        ..store_options(&conf.group, &conf.node)
+    }
+}
+
+/// The topic and ID of each queue that has had a message.
+fn all_queues(state: &State) -> impl Iterator<Item = (String, i32)> {
+    state.topics().into_iter().flat_map(|topic| {
+        let last = state.last_queue_id(&topic.topic_name).unwrap_or(-1);
+        (0..=last).map(move |id| (topic.topic_name.clone(), id))
+    })
 }
 
 /// The folders of a store.
@@ -214,107 +214,55 @@ fn file_and_byte(path: &Path, offset: Option<u64>) -> String {
 /// The command line, also for shell completion.
 #[must_use]
 pub fn command() -> Command {
-    let json = Arg::new("json")
-        .long("json")
-        .action(ArgAction::SetTrue)
-        .help("Print JSON");
-    let store = Arg::new("store")
-        .value_name("STORE")
-        .required(true)
-        .value_parser(value_parser!(PathBuf))
-        .help("Store directory of a stopped member (storePathRootDir)");
-    let commit_log = Arg::new("commitlog")
-        .long("commitlog")
-        .value_name("DIR")
-        .value_parser(value_parser!(PathBuf))
-        .help("Commit log directory, if it is not commitlog/ in the store directory");
-    let number = |name: &'static str, value: &'static str| {
-        Arg::new(name)
-            .long(name)
-            .value_name(value)
-            .value_parser(value_parser!(u64))
-    };
+    let json = flag("json").help("Print JSON");
+    let store = [
+        path_arg("store", "STORE").help("Store directory of a stopped member (storePathRootDir)"),
+        path_option("commitlog", "DIR")
+            .help("Commit log directory, if it is not commitlog/ in the store directory"),
+    ];
+    let verify = Command::new("verify")
+        .about("Checks a store; exit code 1 if it is corrupt or inconsistent")
+        .args(&store);
+    let marks = Command::new("marks")
+        .about("Prints a store's owner and the positions of its log and state")
+        .args(&store);
+    let commands = [verify, marks, import::command(), export::command()]
+        .into_iter()
+        .chain(backup::commands())
+        .chain([takeover::command(), salvage::command()]);
     Command::new("storetool")
         .version(env!("CARGO_PKG_VERSION"))
         .about("Inspects, backs up and restores stores, and converts them from and to RocketMQ")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(
-            Command::new("dump")
-                .about("Prints the entries of a segment file, also while its member runs")
-                .arg(
-                    Arg::new("segment")
-                        .value_name("FILE")
-                        .required(true)
-                        .value_parser(value_parser!(PathBuf))
-                        .help("Commit log segment file, with its original 20-digit name"),
-                )
-                .arg(number("from", "POSITION").help("Start at this log position"))
-                .arg(number("count", "N").help("Maximum number of entries to print"))
-                .arg(
-                    Arg::new("records")
-                        .long("records")
-                        .action(ArgAction::SetTrue)
-                        .help("Also print the message records of each entry"),
-                )
-                .arg(json.clone().help("Print one JSON object per line")),
-        )
-        .subcommand(
-            Command::new("verify")
-                .about("Checks a store; exit code 1 if it is corrupt or inconsistent")
-                .arg(store.clone())
-                .arg(commit_log.clone())
-                .arg(json.clone()),
-        )
-        .subcommand(
-            Command::new("marks")
-                .about("Prints a store's owner and the positions of its log and state")
-                .arg(store)
-                .arg(commit_log)
-                .arg(json.clone()),
-        )
-        .subcommand(import_command(json.clone()))
-        .subcommand(export::command().arg(json.clone()))
-        .subcommands(backup::commands().map(|command| command.arg(json.clone())))
-        .subcommand(takeover::command().arg(json.clone()))
-        .subcommand(salvage::command().arg(json))
+        .subcommand(dump::command().arg(json.clone().help("Print one JSON object per line")))
+        .subcommands(commands.map(|command| command.arg(&json)))
+}
+
+fn flag(name: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue)
+}
+
+fn option(name: &'static str, value: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name(value)
+}
+
+fn number_option(name: &'static str, value: &'static str) -> Arg {
+    option(name, value).value_parser(value_parser!(u64))
+}
+
+fn path_option(name: &'static str, value: &'static str) -> Arg {
+    option(name, value).value_parser(value_parser!(PathBuf))
+}
+
+/// A required path, which is positional unless it gets an option name.
+fn path_arg(name: &'static str, value: &'static str) -> Arg {
+    let arg = Arg::new(name).value_name(value).required(true);
+    arg.value_parser(value_parser!(PathBuf))
 }
 
 fn conf_arg() -> Arg {
-    Arg::new("conf")
-        .short('c')
-        .long("configFile")
-        .value_name("FILE")
-        .required(true)
-        .value_parser(value_parser!(PathBuf))
-}
-
-fn import_command(json: Arg) -> Command {
-    let folder = |name: &'static str| {
-        Arg::new(name)
-            .long(name)
-            .value_name("DIR")
-            .value_parser(value_parser!(PathBuf))
-    };
-    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-    Command::new("import")
-        .about("Creates a member's store from that of a RocketMQ broker")
-        .arg(
-            folder("from")
-                .required(true)
-                .help("Store directory of the stopped RocketMQ broker (storePathRootDir)"),
-        )
-        .arg(folder("from-commitlog").help(
-            "Its commit log directory, if that is neither commitlog/ nor dledger-ID/data in the \
-             store",
-        ))
-        .arg(conf_arg().help("Config file of the member whose store is created"))
-        .arg(flag("dry-run").help("Show what would be imported, and write nothing"))
-        .arg(flag("committed-only").help(
-            "Skip DLedger entries after the committed index of its checkpoint, which may lag",
-        ))
-        .arg(flag("skip-damaged").help("Skip corrupt ranges, and import the rest"))
-        .arg(json)
+    path_arg("conf", "FILE").short('c').long("configFile")
 }
 
 #[cfg(test)]

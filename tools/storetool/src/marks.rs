@@ -18,48 +18,39 @@ pub(crate) fn run(place: &StorePaths, out: &mut Output) -> anyhow::Result<()> {
     let mut shown = Shown { rows: Vec::new() };
 
     let identity = shown.read("identity", marks.identity());
-    if let Some(lines) = identity {
-        for (key, value) in lines {
-            shown.put(format!("identity.{key}"), json!(value));
-        }
+    for (key, value) in identity.unwrap_or_default() {
+        shown.put(format!("identity.{key}"), json!(value));
     }
     let checkpoint = shown.read("checkpoint", marks.checkpoint());
     let size = place.segment_bytes(files.first()).unwrap_or(1).max(1);
-    shown.put("segments".to_owned(), json!(files.len()));
+    shown.put("segments", json!(files.len()));
     let base = shown.read("base", marks.base()).map(|(base, _)| base);
     let start = base.map(|base| base.position);
     let start = start.or_else(|| files.first().map(|file| file.start));
-    shown.put("logStart".to_owned(), json!(start));
+    shown.put("logStart", json!(start));
     let removed = base.and_then(|base| base.prev);
-    shown.put("lastRemoved".to_owned(), id(removed));
+    shown.put("lastRemoved", id(removed));
     let from = checkpoint.and_then(|mark| mark.entry).map(|(_, at, _)| at);
     let last = last_entry(&files, size, from)?;
-    shown.put(
-        "logEnd".to_owned(),
-        json!(last.map_or(0, |last| last.end())),
-    );
-    shown.put("lastEntry".to_owned(), id(last.map(|last| last.id)));
-    let flushed = checkpoint.map(|mark| mark.entry);
-    shown.put(
-        "checkpoint".to_owned(),
-        match flushed {
-            None => Value::Null,
-            Some(None) => json!("empty log"),
-            Some(Some((entry, _, end))) => json!({"entry": entry.to_string(), "end": end}),
-        },
-    );
+    shown.put("logEnd", json!(last.map_or(0, |last| last.end())));
+    shown.put("lastEntry", id(last.map(|last| last.id)));
+    let flushed = checkpoint.map(|mark| match mark.entry {
+        None => json!("empty log"),
+        Some((entry, _, end)) => json!({"entry": entry.to_string(), "end": end}),
+    });
+    shown.put("checkpoint", flushed.unwrap_or_default());
     let committed = shown.read("committed", marks.committed());
-    shown.put("committed".to_owned(), id(committed));
+    shown.put("committed", id(committed));
     if let Some(state) = shown.read("state", read_state(&place.state())) {
         // Entries behind this one were applied in memory only. A start applies them again from the
         // log.
-        shown.put("persisted".to_owned(), id(state.applied));
-        shown.put("persistedEnd".to_owned(), json!(state.applied_end));
-        shown.put("trimmedTo".to_owned(), json!(state.log_start));
-        shown.put("topics".to_owned(), json!(state.topics.len()));
-        shown.put("groups".to_owned(), json!(state.groups.len()));
-        shown.put("queues".to_owned(), json!(state.queues.len()));
-        shown.put("rows".to_owned(), Value::from(rows(&state.tables)));
+        shown.put("persisted", id(state.applied));
+        shown.put("persistedEnd", json!(state.applied_end));
+        shown.put("trimmedTo", json!(state.log_start));
+        shown.put("topics", json!(state.topics.len()));
+        shown.put("groups", json!(state.groups.len()));
+        shown.put("queues", json!(state.queues.len()));
+        shown.put("rows", Value::from(rows(&state.tables)));
         if let Some((entry, body)) = state.membership {
             let members = offline::members(&body).unwrap_or_default();
             let names = members.iter().map(|member| {
@@ -68,20 +59,17 @@ pub(crate) fn run(place: &StorePaths, out: &mut Output) -> anyhow::Result<()> {
             });
             let names: Vec<String> = names.collect();
             shown.put(
-                "membership".to_owned(),
+                "membership",
                 json!({"entry": entry.to_string(), "members": names}),
             );
         }
     }
     if let Some(bytes) = shown.read("vote", marks.vote()) {
-        shown.put("vote".to_owned(), vote(&bytes));
+        shown.put("vote", vote(&bytes));
     }
     let is_used = !files.is_empty();
     let abort = shown.read("abort", marks.abort());
-    shown.put(
-        "lastStop".to_owned(),
-        json!(last_stop(is_used, abort.as_ref())),
-    );
+    shown.put("lastStop", json!(last_stop(is_used, abort.as_ref())));
     shown.print(out)
 }
 
@@ -146,19 +134,16 @@ struct Shown {
 }
 
 impl Shown {
-    fn put(&mut self, name: String, value: Value) {
-        self.rows.push((name, value));
+    fn put(&mut self, name: impl Into<String>, value: Value) {
+        self.rows.push((name.into(), value));
     }
 
     /// The content of a file. If it cannot be read, the error becomes a row.
     fn read<T>(&mut self, name: &str, read: raftmq_store::Result<Option<T>>) -> Option<T> {
-        match read {
-            Ok(value) => value,
-            Err(error) => {
-                self.put(format!("{name}.error"), json!(error.to_string()));
-                None
-            }
-        }
+        read.unwrap_or_else(|error| {
+            self.put(format!("{name}.error"), json!(error.to_string()));
+            None
+        })
     }
 
     fn print(self, out: &mut Output) -> anyhow::Result<()> {
@@ -172,7 +157,6 @@ impl Shown {
             };
             out.text(format!("{name:<widest$}  {text}"))?;
         }
-        out.value(&Value::Object(self.rows.into_iter().collect()))?;
-        out.flush()
+        out.finish(&Value::Object(self.rows.into_iter().collect()))
     }
 }

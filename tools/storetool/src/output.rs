@@ -40,12 +40,13 @@ impl Output {
         Ok(())
     }
 
+    /// Writes the last line of JSON, if it is wanted, and flushes the output.
+    pub(crate) fn finish(&mut self, value: &Value) -> anyhow::Result<()> {
+        self.value(value)?;
+        self.flush()
+    }
+
     pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
         Ok(self.to.flush()?)
     }
-}
-
-pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    let io = error.downcast_ref::<io::Error>();
-    io.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use raftmq_broker::options::group_options;
 use raftmq_raft::{Takeover, TakeoverError, TakeoverPlan, now_ms};
 use serde_json::{Value, json};
 
 use crate::output::Output;
-use crate::{conf_arg, path, read_conf_with};
+use crate::{conf_arg, flag, path, read_conf_with};
 
 pub(crate) fn command() -> Command {
-    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("takeover")
         .about("Makes a standby region the primary after the loss of the old one")
         .args([
@@ -31,8 +30,8 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> 
     let forecast = match runtime.block_on(takeover.forecast()) {
         Err(done @ TakeoverError::Leads(_)) => {
             out.text(format!("nothing to do: {done}"))?;
-            out.value(&json!({"group": group, "region": region, "isPrimary": true}))?;
-            return out.flush().map(|()| true);
+            out.finish(&json!({"group": group, "region": region, "isPrimary": true}))?;
+            return Ok(true);
         }
         forecast => forecast?,
     };
@@ -41,8 +40,8 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> 
     if !given.get_flag("confirm") {
         out.text("nothing was changed; --confirm takes over")?;
         let plan = summary(&forecast);
-        out.value(&json!({"group": group, "region": region, "isPrimary": false, "plan": plan}))?;
-        return out.flush().map(|()| false);
+        out.finish(&json!({"group": group, "region": region, "isPrimary": false, "plan": plan}))?;
+        return Ok(false);
     }
     out.flush()?;
     let (plan, generation) = runtime.block_on(takeover.run())?;
@@ -50,11 +49,11 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> 
         "{region} has taken over after entry {} of n{}, in generation {generation}",
         plan.last, plan.founder
     ))?;
-    out.value(&json!({
+    out.finish(&json!({
         "group": group, "region": region, "isPrimary": true, "plan": summary(&plan),
         "generation": generation,
     }))?;
-    out.flush().map(|()| true)
+    Ok(true)
 }
 
 fn age_ms(plan: &TakeoverPlan) -> Option<u64> {

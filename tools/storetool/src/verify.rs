@@ -105,6 +105,10 @@ impl Verify<'_> {
         Ok(())
     }
 
+    fn note(&mut self, text: &str) {
+        self.notes.push(text.to_owned());
+    }
+
     /// Notes an error as a finding: in the file that the error names, else in `path`.
     fn error(&mut self, path: &Path, error: raftmq_store::Error) -> anyhow::Result<()> {
         match error {
@@ -123,13 +127,11 @@ impl Verify<'_> {
             Ok(None) => self.finding(&root.join("identity"), None, "file is missing")?,
             Err(error) => self.error(&root.join("identity"), error)?,
         }
+        let checkpoint = place.commit_log.join("checkpoint");
         match marks.checkpoint() {
             Ok(Some(mark)) => self.flushed = mark.entry.map(|(_, _, end)| end),
-            Ok(None) => {
-                let path = place.commit_log.join("checkpoint");
-                self.finding(&path, None, "file is missing")?;
-            }
-            Err(error) => self.error(&place.commit_log.join("checkpoint"), error)?,
+            Ok(None) => self.finding(&checkpoint, None, "file is missing")?,
+            Err(error) => self.error(&checkpoint, error)?,
         }
         match marks.base() {
             Ok(None) => {}
@@ -142,39 +144,24 @@ impl Verify<'_> {
             }
             Err(error) => self.error(&place.commit_log.join("base"), error)?,
         }
-        let importing = root.join("importing");
-        if importing.exists() {
-            self.finding(
-                &importing,
-                None,
-                "an import or restore into this store was not finished",
-            )?;
+        let import = "an import or restore into this store was not finished";
+        let refill = "seeding this log from another member was not finished";
+        for (marker, what) in [
+            (root.join("importing"), import),
+            (place.commit_log.join("refill"), refill),
+        ] {
+            if marker.exists() {
+                self.finding(&marker, None, what)?;
+            }
         }
-        let refill = place.commit_log.join("refill");
-        if refill.exists() {
-            self.finding(
-                &refill,
-                None,
-                "seeding this log from another member was not finished",
-            )?;
-        }
+        let vote = root.join("vote");
         match marks.vote() {
             Ok(Some(bytes)) if offline::Ballot::decode(&bytes).is_none() => {
-                self.finding(
-                    &root.join("vote"),
-                    Some(8),
-                    "its content is not a valid vote",
-                )?;
+                self.finding(&vote, Some(8), "its content is not a valid vote")?;
             }
-            Ok(Some(_)) => {
-                if let Err(error) = marks.verify_vote() {
-                    self.error(&root.join("vote"), error)?;
-                }
-            }
-            Ok(None) => self
-                .notes
-                .push("there is no vote: this member never voted".to_owned()),
-            Err(error) => self.error(&root.join("vote"), error)?,
+            Ok(Some(_)) => marks.verify_vote().or_else(|it| self.error(&vote, it))?,
+            Ok(None) => self.note("there is no vote: this member never voted"),
+            Err(error) => self.error(&vote, error)?,
         }
         if let Err(error) = marks.committed() {
             self.error(&root.join("committed"), error)?;
@@ -196,9 +183,7 @@ impl Verify<'_> {
                 }
                 self.state = Some(state);
             }
-            Ok(None) => self
-                .notes
-                .push("there is no state database: it will be rebuilt from the log".to_owned()),
+            Ok(None) => self.note("there is no state database: it will be rebuilt from the log"),
             Err(error) => self.error(&dir, error)?,
         }
         Ok(())
@@ -308,7 +293,7 @@ impl Verify<'_> {
                 "end": stretch.last.end(),
             })
         });
-        out.value(&json!({
+        out.finish(&json!({
             "store": self.place.root,
             "fine": fine,
             "findings": self.findings,
@@ -320,7 +305,6 @@ impl Verify<'_> {
             "queues": self.queues.count(),
             "rows": rows,
         }))?;
-        out.flush()?;
         Ok(fine)
     }
 }

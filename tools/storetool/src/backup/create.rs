@@ -90,10 +90,9 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
              and the group deletes them as they expire"
         ))?;
     }
-    out.value(
+    out.finish(
         &json!({"backup": summary, "source": source, "messages": messages, "omittedPacks": packs}),
-    )?;
-    out.flush()
+    )
 }
 
 /// Makes sure that `dir` is empty and that no other backup writes to it.

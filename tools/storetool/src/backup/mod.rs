@@ -15,14 +15,15 @@ mod restore;
 mod tests;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{bail, ensure};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::{conf_arg, flag, number_option, option, path_arg};
 pub(crate) use bucket::{list, patient};
 pub(crate) use create::create;
 use manifest::Manifest;
@@ -47,15 +48,7 @@ const TLS_OPTIONS: [(&str, &str, &str); 3] = [
 ];
 
 pub(crate) fn commands() -> [Command; 4] {
-    let path = |name: &'static str, value: &'static str| {
-        let arg = Arg::new(name).value_name(value).required(true);
-        arg.value_parser(value_parser!(PathBuf))
-    };
-    let conf = crate::conf_arg();
-    let number = |name: &'static str, value: &'static str| {
-        let arg = Arg::new(name).long(name).value_name(value);
-        arg.value_parser(value_parser!(u64))
-    };
+    let conf = conf_arg();
     let size = |text: &str| {
         let bytes = raftmq_proto::units::Unit::Bytes;
         bytes
@@ -67,44 +60,39 @@ pub(crate) fn commands() -> [Command; 4] {
         .about("Copies a running broker group into a directory")
         .args([
             conf.clone().help("Config file of any member of the group"),
-            path("to", "DIR").long("to").help("New or empty directory"),
-            number("rate", "BYTES")
+            path_arg("to", "DIR")
+                .long("to")
+                .help("New or empty directory"),
+            number_option("rate", "BYTES")
                 .value_parser(size)
                 .help("Bytes per second, 0 for no limit [default: seedRateMax]"),
-            number("timeout", "SECONDS")
+            number_option("timeout", "SECONDS")
                 .default_value("60")
                 .help("How long to retry without progress"),
-            Arg::new("allow-stale")
-                .long("allow-stale")
-                .action(ArgAction::SetTrue)
+            flag("allow-stale")
                 .help("Do not require a quorum; acknowledged messages may be missing"),
         ])
-        .args(
-            TLS_OPTIONS
-                .map(|(name, _, help)| Arg::new(name).long(name).value_name("FILE").help(help)),
-        );
+        .args(TLS_OPTIONS.map(|(name, _, help)| option(name, "FILE").help(help)));
     let access = conf.clone().required(false);
     let access = access.help("Config file with the bucket's endpoint and credentials");
     let source = "Directory of a backup, or the archiveUrl of a continuous backup";
     let verify = Command::new("verify-backup")
         .about("Checks every file of a backup; exit code 1 if it is incomplete or corrupt")
-        .args([path("backup", "DIR|URL").help(source), access.clone()])
+        .args([path_arg("backup", "DIR|URL").help(source), access.clone()])
         .args(bucket::group_args());
     let restore = Command::new("restore")
         .about("Creates the store of one member of a new broker group from a backup")
         .args([
-            path("from", "DIR|URL").long("from").help(source),
+            path_arg("from", "DIR|URL").long("from").help(source),
             conf.help("Config file of the new member"),
-            Arg::new("at").long("at").value_name("TIME").help(
+            option("at", "TIME").help(
                 "Restore a continuous backup up to this time, not to its end \
                  [yyyy-MM-dd#HH:mm:ss:SSS|milliseconds since 1970]",
             ),
-            number("position", "POSITION").conflicts_with("at").help(
+            number_option("position", "POSITION").conflicts_with("at").help(
                 "Restore up to this log position instead, as printed by the first member's restore",
             ),
-            Arg::new("skip-damaged")
-                .long("skip-damaged")
-                .action(ArgAction::SetTrue)
+            flag("skip-damaged")
                 .help("Give up messages whose objects are missing from the bucket"),
         ])
         .args(bucket::group_args());
@@ -165,8 +153,7 @@ pub(crate) fn verify(given: &ArgMatches, out: &mut Output) -> anyhow::Result<boo
         out.text(format!("{} is intact: {manifest}", dir.display()))?;
     }
     let backup = manifest.as_ref().map(Manifest::summary);
-    out.value(&json!({"fine": fine, "findings": findings, "backup": backup}))?;
-    out.flush()?;
+    out.finish(&json!({"fine": fine, "findings": findings, "backup": backup}))?;
     Ok(fine)
 }
 

@@ -14,27 +14,24 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead};
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::BytesMut;
 use raftmq_broker::config::Config;
-use raftmq_broker::options::{group_options, restrict_store, store_options};
+use raftmq_broker::options::{group_options, restrict_store};
 use raftmq_proto::command::{Command, Op, Step, Write};
 use raftmq_proto::table;
 use raftmq_raft::offline::{erase_addresses, first_membership};
 use raftmq_store::entry::{HEADER, Header};
 use raftmq_store::identity::FORMAT_NEWEST;
-use raftmq_store::{
-    CommitLog, EntryKind, FlushMode, LogBase, LogId, NewEntry, NewStore, State, StoreOptions,
-};
+use raftmq_store::{CommitLog, EntryKind, LogBase, LogId, NewEntry, NewStore, State, StoreOptions};
 use serde_json::{Value, json};
 
 use super::bucket::packs;
 use super::manifest::{Manifest, sync_dir};
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::{read_conf, require_space, warn};
+use crate::{all_queues, new_store_options, read_conf, require_space, warn};
 
 /// Bytes of entries per append.
 const BATCH_BYTES: usize = 1 << 20;
@@ -71,13 +68,7 @@ pub(super) struct Target {
 impl Target {
     /// `backup_id` must differ between restores that give different logs.
     pub(super) fn new(conf: &Config, backup_id: &str) -> anyhow::Result<Target> {
-        let options = StoreOptions {
-            // One flush at the end is enough: no member starts with an unfinished store.
-            flush: FlushMode::Async {
-                interval: Duration::from_millis(500),
-            },
-            ..store_options(&conf.group, &conf.node)
-        };
+        let options = new_store_options(conf);
         let peers = group_options(&conf.node).peers;
         let members = first_membership(&peers).map_err(anyhow::Error::msg)?;
         let broker_name = conf.group.broker_name.clone();
@@ -206,14 +197,11 @@ impl Target {
 /// The messages in the queues, and the earlier offsets that the archive spans.
 fn count_messages(state: &State) -> (u64, u64) {
     let (mut local, mut archived) = (0, 0);
-    for topic in state.topics() {
-        let name = &topic.topic_name;
-        for queue_id in 0..=state.last_queue_id(name).unwrap_or(-1) {
-            let bounds = state.queue_bounds(name, queue_id);
-            local += bounds.max.saturating_sub(bounds.min);
-            let offsets = state.archived(name, queue_id).map_or(0..0, |it| it.offsets);
-            archived += offsets.end.min(bounds.min).saturating_sub(offsets.start);
-        }
+    for (topic, id) in all_queues(state) {
+        let bounds = state.queue_bounds(&topic, id);
+        local += bounds.max.saturating_sub(bounds.min);
+        let offsets = state.archived(&topic, id).map_or(0..0, |it| it.offsets);
+        archived += offsets.end.min(bounds.min).saturating_sub(offsets.start);
     }
     (local, archived)
 }

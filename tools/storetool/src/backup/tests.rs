@@ -2,6 +2,7 @@
 //! running groups.
 
 use std::fs;
+use std::path::PathBuf;
 
 use bytes::BytesMut;
 use raftmq_proto::command::{Command as EntryCommand, Op, Step, Write};

@@ -23,7 +23,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgAction, ArgMatches, Command};
 use raftmq_broker::adoption_stage;
 use raftmq_broker::config::Config;
 use raftmq_broker::options::store_options;
@@ -32,8 +32,9 @@ use raftmq_link::adoption::export::MANIFEST_FILE;
 use raftmq_store::State;
 use serde::Serialize;
 
+use crate::import::Counts;
 use crate::output::Output;
-use crate::{conf_arg, path, read_conf, require_space};
+use crate::{conf_arg, flag, option, path, path_arg, path_option, read_conf, require_space};
 use config::OldFiles;
 use member::Member;
 use queued::Queued;
@@ -41,23 +42,20 @@ use rocketmq::{Sizes, Writer};
 use settings::Settings;
 
 pub(crate) fn command() -> Command {
-    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-    let to = Arg::new("to").long("to").value_name("DIR").required(true);
-    let peer = Arg::new("peer").long("peer").value_name("MEMBER=ENTRY");
-    let old = Arg::new("rocketmq-conf").long("rocketmq-conf");
     Command::new("export")
         .about("Creates a store for RocketMQ from that of a stopped member")
         .args([
             conf_arg().help("Config file of the member with the highest last entry"),
-            to.value_parser(value_parser!(PathBuf))
+            path_arg("to", "DIR")
+                .long("to")
                 .help("Store directory for RocketMQ, which must not exist yet"),
-            peer.action(ArgAction::Append)
+            option("peer", "MEMBER=ENTRY")
+                .action(ArgAction::Append)
                 .value_delimiter(',')
                 .value_parser(member::parse_peer)
                 .help("Each other voter's lastEntry from storetool marks, such as n1=3-1200"),
-            old.value_name("FILE")
+            path_option("rocketmq-conf", "FILE")
                 .action(ArgAction::Append)
-                .value_parser(value_parser!(PathBuf))
                 .help("Each old broker's config file, the master's first: writes their new ones"),
             flag("allow-stale").help("Export although acknowledged messages may be missing"),
             flag("skip-archive").help("Leave out the messages that are only in the archive"),
@@ -74,7 +72,7 @@ struct Report {
     groups: usize,
     consumer_offsets: usize,
     messages: u64,
-    waiting: pending::Counts,
+    waiting: Counts,
     not_carried: Vec<String>,
     /// The lines that RocketMQ's config file needs for this store.
     broker_config: Vec<String>,
@@ -201,15 +199,7 @@ impl Report {
             self.messages,
             self.consumer_offsets
         ))?;
-        let pending::Counts {
-            delayed,
-            timed,
-            half,
-        } = self.waiting;
-        out.text(format!(
-            "and pending: {delayed} with a delay level, {timed} scheduled, {half} in open \
-             transactions"
-        ))?;
+        out.text(format!("and pending: {}", self.waiting.text()))?;
         for what in &self.not_carried {
             out.text(format!("not carried: {what}"))?;
         }
@@ -230,7 +220,6 @@ impl Report {
             "then run: mqadmin checkExport -f {}",
             manifest.display()
         ))?;
-        out.value(&serde_json::to_value(self)?)?;
-        out.flush()
+        out.finish(&serde_json::to_value(self)?)
     }
 }

@@ -13,19 +13,12 @@ use raftmq_proto::message::record::{self, NewRecord, RecordRef};
 use raftmq_proto::table;
 use raftmq_store::State;
 use raftmq_store::pending::PendingRow;
-use serde::Serialize;
 
 use super::rocketmq::Writer;
+use crate::import::Counts;
 
 /// The default of `timerPrecisionMs`. RocketMQ delivers a timer at the end of its slot.
 const TIMER_SLOT_MS: i64 = 1000;
-
-#[derive(Default, Clone, Copy, Serialize)]
-pub(super) struct Counts {
-    pub(super) delayed: u64,
-    pub(super) timed: u64,
-    pub(super) half: u64,
-}
 
 /// Rows of timers are sorted by their time, which is the order that a delay level's queue needs.
 pub(super) fn copy(

@@ -23,7 +23,8 @@ mod write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use raftmq_broker::options::{group_options, restrict_store, store_options};
+use clap::{ArgMatches, Command};
+use raftmq_broker::options::{group_options, restrict_store};
 use raftmq_proto::body::{TopicConfig, perm};
 use raftmq_proto::lite;
 use raftmq_proto::message::record::RecordRef;
@@ -32,42 +33,47 @@ use raftmq_store::{NewStore, StoreOptions};
 
 use super::output::Output;
 use super::progress::Progress;
-use super::{read_conf, require_space};
+use super::{conf_arg, flag, new_store_options, path, path_option, read_conf, require_space};
 use plan::Plan;
 use popped::Popped;
 use reader::{Found, Reader};
 use report::Report;
 use source::Source;
 use tables::Tables;
+pub(crate) use waiting::Counts;
 use waiting::Waiting;
 use write::Writer;
 
 /// Most damaged places that are listed; further ones are only counted.
 const DAMAGE_SHOWN: u64 = 20;
 
-pub(crate) struct Options {
-    /// Store folder of the Java broker.
-    pub(crate) from: PathBuf,
-    /// Folder of the Java broker's commit log, if it is not below the store folder.
-    pub(crate) log: Option<PathBuf>,
-    /// Configuration of the member whose store is made.
-    pub(crate) conf: PathBuf,
-    pub(crate) dry_run: bool,
-    /// Leave out DLedger entries that are not known to be committed.
-    pub(crate) committed_only: bool,
-    /// Go on behind damage.
-    pub(crate) skip_damaged: bool,
+pub(crate) fn command() -> Command {
+    Command::new("import")
+        .about("Creates a member's store from that of a RocketMQ broker")
+        .args([
+            path_option("from", "DIR")
+                .required(true)
+                .help("Store directory of the stopped RocketMQ broker (storePathRootDir)"),
+            path_option("from-commitlog", "DIR").help(
+                "Its commit log directory, if that is neither commitlog/ nor dledger-ID/data in \
+                 the store",
+            ),
+            conf_arg().help("Config file of the member whose store is created"),
+            flag("dry-run").help("Show what would be imported, and write nothing"),
+            flag("committed-only").help(
+                "Skip DLedger entries after the committed index of its checkpoint, which may lag",
+            ),
+            flag("skip-damaged").help("Skip corrupt ranges, and import the rest"),
+        ])
 }
 
-pub(crate) fn run(options: &Options, out: &mut Output) -> anyhow::Result<()> {
-    let conf = read_conf(&options.conf)?;
-    let target = store_options(&conf.group, &conf.node);
+pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
+    let conf = read_conf(&path(given, "conf"))?;
+    let target = new_store_options(&conf);
     let peers = group_options(&conf.node).peers;
-    let source = Source::find(
-        &options.from,
-        options.log.as_deref(),
-        options.committed_only,
-    )?;
+    let (from, dry_run) = (path(given, "from"), given.get_flag("dry-run"));
+    let log = given.get_one("from-commitlog").map(PathBuf::as_path);
+    let source = Source::find(&from, log, given.get_flag("committed-only"))?;
     check_apart(&source, &target)?;
     popped::check_exported(&source.root)?;
     // Reading a large source takes hours, so a target that cannot be used is refused before.
@@ -78,17 +84,17 @@ pub(crate) fn run(options: &Options, out: &mut Output) -> anyhow::Result<()> {
         plan: Plan::default(),
         waiting: Waiting::new(conf.node.delays),
         report: Report {
-            from: options.from.clone(),
+            from,
             to: target.root.clone(),
-            dry_run: options.dry_run,
+            dry_run,
             committed_index: source.committed_index,
             ..Report::default()
         },
         source,
     };
-    import.look(options.skip_damaged)?;
+    import.look(given.get_flag("skip-damaged"))?;
     import.choose_topics();
-    if !options.dry_run {
+    if !dry_run {
         import.check_room(&target)?;
         let mut writer = Writer::begin(&target, &peers)?;
         crate::warn(restrict_store(&target));

@@ -83,6 +83,7 @@ enum EntryAt {
 }
 
 /// Reads the parts of a log one after the other.
+#[derive(Default)]
 pub(super) struct Reader {
     parts: VecDeque<Part>,
     part: Option<PartReader>,
@@ -98,10 +99,7 @@ impl Reader {
     pub(super) fn new(parts: &[Part]) -> Reader {
         Reader {
             parts: parts.to_vec().into(),
-            part: None,
-            last_entry: None,
-            left_out: 0,
-            bytes: 0,
+            ..Reader::default()
         }
     }
 
@@ -118,18 +116,14 @@ impl Reader {
             match part.next()? {
                 None => self.part = None,
                 Some(NextEntry::Found(found)) => return Ok(Some(found)),
-                Some(NextEntry::Entry {
-                    stand_index,
-                    term,
-                    record,
-                }) => {
+                Some(NextEntry::Entry { id, record }) => {
                     self.bytes += part.position.saturating_sub(before);
                     if part.part.layout == Layout::DLedger {
-                        if part.part.last_index.is_some_and(|last| stand_index > last) {
+                        if part.part.last_index.is_some_and(|last| id.0 > last) {
                             self.left_out += 1;
                             continue;
                         }
-                        self.last_entry = Some((stand_index, term));
+                        self.last_entry = Some(id);
                     }
                     if let Some((offset, bytes)) = record {
                         return Ok(Some(Found::Record { offset, bytes }));
@@ -144,8 +138,8 @@ impl Reader {
 enum NextEntry {
     Found(Found),
     Entry {
-        stand_index: u64,
-        term: u64,
+        /// Index and term.
+        id: (u64, u64),
         record: Option<(u64, Bytes)>,
     },
 }
@@ -179,13 +173,9 @@ impl PartReader {
         while !self.ended {
             match self.stand()? {
                 EntryAt::Entry { end, index, record } => {
-                    let term = self.file.term(self.position)?;
+                    let id = (index, self.file.term(self.position)?);
                     self.position = end;
-                    return Ok(Some(NextEntry::Entry {
-                        stand_index: index,
-                        term,
-                        record,
-                    }));
+                    return Ok(Some(NextEntry::Entry { id, record }));
                 }
                 EntryAt::Blank => {
                     let expected = self.file.end();

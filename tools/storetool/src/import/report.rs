@@ -68,15 +68,7 @@ impl Report {
             self.bytes,
             self.offsets
         ))?;
-        let Counts {
-            delayed,
-            timed,
-            half,
-        } = self.waiting;
-        out.text(format!(
-            "pending among them: {delayed} with a delay level, {timed} scheduled, {half} in open \
-             transactions"
-        ))?;
+        out.text(format!("pending among them: {}", self.waiting.text()))?;
         if let Some((last, end)) = &self.written {
             out.text(format!(
                 "{}: log ends with entry {last} at position {end}",
@@ -84,7 +76,7 @@ impl Report {
             ))?;
         }
         let entry = |(index, term)| json!({"index": index, "term": term});
-        out.value(&json!({
+        out.finish(&json!({
             "from": self.from,
             "to": self.to,
             "dryRun": self.dry_run,
@@ -94,14 +86,13 @@ impl Report {
             "messages": self.messages,
             "bytes": self.bytes,
             "consumerOffsets": self.offsets,
-            "waiting": {"delayed": delayed, "timed": timed, "half": half},
+            "waiting": self.waiting,
             "leftOut": self.skipped,
             "notes": self.notes,
             "lastDLedgerEntry": self.last_entry.map(entry),
             "committedIndex": self.committed_index,
             "lastEntry": self.written.as_ref().map(|(last, _)| last),
             "logEnd": self.written.as_ref().map(|(_, end)| end),
-        }))?;
-        out.flush()
+        }))
     }
 }

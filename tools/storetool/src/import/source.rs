@@ -151,9 +151,8 @@ fn dledger_folder(root: &Path) -> anyhow::Result<Option<PathBuf>> {
 fn committed_index(folder: &Path) -> anyhow::Result<Option<u64>> {
     let path = folder.join("checkpoint");
     let bytes = match std::fs::read(&path) {
-        Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+        read => read.with_context(|| format!("cannot read {}", path.display()))?,
     };
     let parsed = properties_file::parse(&bytes);
     let committed = parsed.value("committedIndex");

@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::Context as _;
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper, SubscriptionGroupConfig,
-    SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper,
+    SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper, from_json,
 };
-use raftmq_proto::json::JsonError;
+use serde::de::DeserializeOwned;
 
 /// The tables, and notes for the import's report.
 #[derive(Default)]
@@ -28,21 +28,13 @@ impl Tables {
     /// Reads the files. Leaves out what has no name: RocketMQ stores that for clients that give none, and a member refuses it.
     pub(super) fn read(config: &Path) -> anyhow::Result<Tables> {
         let mut tables = Tables::default();
-        let parsed = tables.table(
-            config,
-            "topics.json",
-            TopicConfigSerializeWrapper::from_json,
-        )?;
+        let parsed: TopicConfigSerializeWrapper = tables.table(config, "topics.json")?;
         tables.topics = parsed.topic_config_table;
         tables.topics.remove("");
         for (name, topic) in &mut tables.topics {
             topic.topic_name.clone_from(name);
         }
-        let parsed = tables.table(
-            config,
-            "subscriptionGroup.json",
-            SubscriptionGroupWrapper::from_json,
-        )?;
+        let parsed: SubscriptionGroupWrapper = tables.table(config, "subscriptionGroup.json")?;
         tables.groups = parsed.subscription_group_table;
         tables.groups.remove("");
         for (name, group) in &mut tables.groups {
@@ -54,11 +46,7 @@ impl Tables {
                 parsed.forbidden_table.len()
             ));
         }
-        let parsed = tables.table(
-            config,
-            "consumerOffset.json",
-            ConsumerOffsetSerializeWrapper::from_json,
-        )?;
+        let parsed: ConsumerOffsetSerializeWrapper = tables.table(config, "consumerOffset.json")?;
         for (name, queues) in parsed.offset_table {
             match name.split_once('@') {
                 Some((topic, group)) if !topic.is_empty() && !group.is_empty() => {
@@ -70,33 +58,25 @@ impl Tables {
                 )),
             }
         }
-        let parsed = tables.table(
-            config,
-            "delayOffset.json",
-            DelayOffsetSerializeWrapper::from_json,
-        )?;
+        let parsed: DelayOffsetSerializeWrapper = tables.table(config, "delayOffset.json")?;
         tables.delays = parsed.offset_table;
         Ok(tables)
     }
 
     /// Reads a file; like the broker, its `.bak` when it is missing, empty or not readable.
-    fn table<T: Default>(
+    fn table<T: Default + DeserializeOwned>(
         &mut self,
         config: &Path,
         name: &str,
-        parse: fn(&[u8]) -> Result<T, JsonError>,
     ) -> anyhow::Result<T> {
         let mut wrong = None;
         for path in [config.join(name), config.join(format!("{name}.bak"))] {
             let bytes = match std::fs::read(&path) {
                 Ok(bytes) if bytes.is_empty() => continue,
-                Ok(bytes) => bytes,
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                Err(error) => {
-                    return Err(error).with_context(|| format!("cannot read {}", path.display()));
-                }
+                read => read.with_context(|| format!("cannot read {}", path.display()))?,
             };
-            match parse(&bytes) {
+            match from_json(&bytes) {
                 Ok(parsed) => {
                     if let Some(wrong) = wrong {
                         self.notes.push(format!("{wrong}; using its .bak file"));

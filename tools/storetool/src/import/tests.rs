@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use raftmq_broker::config::checked::{self, Environment};
+use raftmq_broker::options::store_options;
 use raftmq_proto::message::record::{
     NewRecord, RecordRef, stamp_physical_offset, stamp_queue_offset, stamp_store_timestamp,
 };
@@ -15,7 +16,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::reader::Layout;
-use super::*;
 use crate::tests::tool;
 
 const SEGMENT: usize = 4096;

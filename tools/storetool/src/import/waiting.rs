@@ -20,6 +20,7 @@ use raftmq_broker::transactions;
 use raftmq_proto::command::Write;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties, sys_flag};
+use serde::Serialize;
 
 use super::plan::Plan;
 use super::tables::Tables;
@@ -32,14 +33,23 @@ const ENDED: &str = "d";
 const TIMER_PRECISION_MS: i64 = 1000;
 
 /// How many messages wait.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Counts {
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) struct Counts {
     /// For a delay level, consumers' retries among them.
-    pub(super) delayed: u64,
+    pub(crate) delayed: u64,
     /// For a time of their own.
-    pub(super) timed: u64,
+    pub(crate) timed: u64,
     /// For the end of their transaction.
-    pub(super) half: u64,
+    pub(crate) half: u64,
+}
+
+impl Counts {
+    pub(crate) fn text(self) -> String {
+        format!(
+            "{} with a delay level, {} scheduled, {} in open transactions",
+            self.delayed, self.timed, self.half
+        )
+    }
 }
 
 /// See the module's description.

@@ -10,7 +10,7 @@ use raftmq_proto::table;
 use raftmq_raft::offline::{Ballot, first_membership};
 use raftmq_raft::{Peer, now_ms};
 use raftmq_store::entry::HEADER;
-use raftmq_store::{EntryKind, FlushMode, LogId, NewEntry, NewStore, StoreOptions};
+use raftmq_store::{EntryKind, LogId, NewEntry, NewStore, StoreOptions};
 
 use super::plan::Plan;
 use super::tables::Tables;
@@ -45,16 +45,9 @@ pub(super) struct Writer {
 impl Writer {
     /// Begins the store with the members of its group.
     pub(super) fn begin(options: &StoreOptions, peers: &[Peer]) -> anyhow::Result<Writer> {
-        let options = StoreOptions {
-            // One flush at the end is enough: no member starts with an unfinished store.
-            flush: FlushMode::Async {
-                interval: std::time::Duration::from_millis(500),
-            },
-            ..options.clone()
-        };
         let members = first_membership(peers).map_err(anyhow::Error::msg)?;
         let mut writer = Writer {
-            store: NewStore::begin(&options)?,
+            store: NewStore::begin(options)?,
             self_id: options.self_id,
             next: 0,
             records: BytesMut::new(),

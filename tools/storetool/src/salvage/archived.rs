@@ -34,14 +34,6 @@ pub(super) struct Archive<'a> {
     pub(super) fork: u64,
 }
 
-/// The topic and ID of each queue that has had a message.
-pub(super) fn queues(state: &State) -> impl Iterator<Item = (String, i32)> {
-    state.topics().into_iter().flat_map(|topic| {
-        let last = state.last_queue_id(&topic.topic_name).unwrap_or(-1);
-        (0..=last).map(move |id| (topic.topic_name.clone(), id))
-    })
-}
-
 /// A queue's chunks from the one that has `offset` or follows it.
 pub(super) fn chunks(
     state: &State,
@@ -78,7 +70,7 @@ impl<'a> Archive<'a> {
             store,
             bucket,
             settings,
-            queues: queues(&store.state).filter_map(queue).collect(),
+            queues: crate::all_queues(&store.state).filter_map(queue).collect(),
             primary,
             fork: 0,
         };

@@ -4,13 +4,13 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_store::State;
 use serde_json::{Value, json};
 
-use super::archived::{Archive, chunks, queues};
+use super::archived::{Archive, chunks};
 use super::sort::is_internal;
 
 /// Warns of each range that may have messages after the fork, and returns them as JSON.
 pub(super) fn report(state: &State, archive: Option<&Archive<'_>>) -> anyhow::Result<Vec<Value>> {
     let mut all = Vec::new();
-    for (topic, id) in queues(state).filter(|(topic, _)| !is_internal(topic)) {
+    for (topic, id) in crate::all_queues(state).filter(|(topic, _)| !is_internal(topic)) {
         let (min, mut next, mut gaps) = (state.queue_bounds(&topic, id).min, 0, Vec::new());
         if let Some((archive, queue)) = archive.zip(state.archived(&topic, id)) {
             for row in chunks(state, queue.key, queue.offsets.start) {

@@ -11,7 +11,7 @@ mod tail;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anyhow::Context;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command};
 use raftmq_archive::{Bucket, rows};
 use raftmq_broker::options::store_options;
 use raftmq_proto::archive::Settings;
@@ -22,25 +22,23 @@ use raftmq_store::Store;
 use serde_json::json;
 
 use crate::output::Output;
-use crate::{conf_arg, path, read_conf};
+use crate::{conf_arg, flag, number_option, option, path, read_conf};
 use archived::Archive;
 use changes::Changes;
 use primary::Primary;
 use sort::{Fate, Outcomes, are_copies, real_topic};
 
 pub(crate) fn command() -> Command {
-    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-    let from = Arg::new("from").long("from").value_name("POSITION");
-    let nameservers = Arg::new("namesrv").short('n').long("namesrvAddr");
     Command::new("salvage")
         .about("Lists or resends the messages of a fenced member that a takeover left behind")
         .args([
             conf_arg().help("Config file of the stopped member"),
             flag("send").help("Send them to the broker group, under the same message IDs"),
-            from.value_parser(value_parser!(u64))
+            number_option("from", "POSITION")
                 .help("Continue an interrupted --send at this position"),
-            nameservers
-                .value_name("ADDRESSES")
+            option("namesrv", "ADDRESSES")
+                .short('n')
+                .long("namesrvAddr")
                 .help("Nameservers of the new primary [default: namesrvAddr]"),
             flag("skip-damaged")
                 .help("Give up messages that are corrupt, trimmed or not in the archive"),
@@ -165,11 +163,10 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
             }
             _ => {}
         }
-        *if fate == Fate::Open {
-            &mut open
-        } else {
-            &mut messages
-        } += 1;
+        match fate {
+            Fate::Open => open += 1,
+            _ => messages += 1,
+        }
         list(record, fate, out).with_context(|| format!("continue with --from {}", at + 1))
     };
     if let Some(archive) = &archive {
@@ -208,13 +205,12 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     store.close()?;
     let not_sent = not_sent.iter().map(|((name, _), count)| (*name, *count));
     let not_sent: BTreeMap<_, _> = not_sent.collect();
-    out.value(&json!({
+    out.finish(&json!({
         "messages": messages, "sent": sends, "openTransactions": open,
         "lostChanges": changes.lines, "term": last.term, "index": last.index, "rejoins": rejoins,
         "damagedEntries": damaged, "unreadableMessages": skipped, "trimmedOffsets": gaps,
         "notSent": not_sent, "duplicates": duplicates,
-    }))?;
-    out.flush()
+    }))
 }
 
 /// The archive of a log that was trimmed after the fork, unless it has none or that is given up.

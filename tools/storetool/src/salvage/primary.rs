@@ -85,10 +85,9 @@ impl Primary {
     /// The offsets that it has of each queue of a topic.
     pub(super) fn offsets(&self, topic: &str) -> anyhow::Result<BTreeMap<i32, Range<u64>>> {
         let stats = match self.wait(self.admin.topic_stats_at(&self.leader, topic)) {
-            Err(Error::Refused {
-                code: response::TOPIC_NOT_EXIST,
-                ..
-            }) => return Ok(BTreeMap::new()),
+            Err(Error::Refused { code, .. }) if code == response::TOPIC_NOT_EXIST => {
+                return Ok(BTreeMap::new());
+            }
             stats => stats?,
         };
         let offset = |it: i64| it.max(0).unsigned_abs();

@@ -266,7 +266,8 @@ impl Verify<'_> {
             match record {
                 Ok(record) => {
                     let position = header.position + (at - offset);
-                    messages.push(self.message(path, at, position, record)?);
+                    self.message(path, at, position, record)?;
+                    messages.push(record);
                     at += u64::from(record.total_size());
                 }
                 Err(error) => {
@@ -290,11 +291,8 @@ impl Verify<'_> {
             }
             self.queues.op(op);
         }
-        for message in messages
-            .iter()
-            .filter(|message| sys_flag::is_queued(message.record.sys_flag()))
-        {
-            let (topic, queue_id, queue_offset) = message.place();
+        for message in messages.iter().filter(|it| is_queued(it)) {
+            let (topic, queue_id, queue_offset) = place(message);
             if !self.queues.record(topic, queue_id, queue_offset) {
                 self.refused_messages += 1;
             }
@@ -303,54 +301,45 @@ impl Verify<'_> {
     }
 
     /// Checks a message by itself.
-    fn message<'a>(
+    fn message(
         &mut self,
         path: &Path,
         at: u64,
         position: u64,
-        record: RecordRef<'a>,
-    ) -> anyhow::Result<Message<'a>> {
+        record: RecordRef<'_>,
+    ) -> anyhow::Result<()> {
         self.records += 1;
-        let message = Message { record };
-        if record.physical_offset() != position {
-            let what = format!(
-                "{} declares physical offset {}, but is at {position}",
-                message.name(),
-                record.physical_offset()
-            );
-            self.finding(path, Some(at), &what)?;
+        let (topic, queue_id, offset) = place(&record);
+        let mut finding = |what: String| {
+            let what = format!("message {offset} of {topic}/{queue_id}{what}");
+            self.finding(path, Some(at), &what)
+        };
+        let declared = record.physical_offset();
+        if declared != position {
+            finding(format!(
+                " declares physical offset {declared}, but is at {position}"
+            ))?;
         }
         if let Err(error) = record.verify_body_crc() {
-            self.finding(path, Some(at), &format!("{}: {error}", message.name()))?;
+            finding(format!(": {error}"))?;
         }
-        Ok(message)
+        Ok(())
     }
 
     /// Whether a step was applied.
-    fn step(&mut self, step: &Step, messages: &[Message<'_>]) -> bool {
-        let places: Vec<_> = messages.iter().map(Message::place).collect();
+    fn step(&mut self, step: &Step, messages: &[RecordRef<'_>]) -> bool {
+        let places: Vec<_> = messages.iter().map(place).collect();
         messages.len() == step.records as usize
-            && messages
-                .iter()
-                .all(|m| sys_flag::is_queued(m.record.sys_flag()))
+            && messages.iter().all(is_queued)
             && self.queues.step(&places)
     }
 }
 
-/// A message of an entry.
-struct Message<'a> {
-    record: RecordRef<'a>,
+fn is_queued(record: &RecordRef<'_>) -> bool {
+    sys_flag::is_queued(record.sys_flag())
 }
 
-impl<'a> Message<'a> {
-    /// Topic, queue and offset.
-    fn place(&self) -> (&'a str, i32, u64) {
-        let record = &self.record;
-        (record.topic(), record.queue_id(), record.queue_offset())
-    }
-
-    fn name(&self) -> String {
-        let (topic, queue_id, offset) = self.place();
-        format!("message {offset} of {topic}/{queue_id}")
-    }
+/// Topic, queue and offset.
+fn place<'a>(record: &RecordRef<'a>) -> (&'a str, i32, u64) {
+    (record.topic(), record.queue_id(), record.queue_offset())
 }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use crate::output::Output;
-use crate::{read_conf_with, warn};
+use crate::{option, read_conf_with, warn};
 pub(super) use restore::restore;
 pub(super) use verify::verify;
 
@@ -31,11 +31,10 @@ pub(super) fn url_of(path: &Path) -> Option<&str> {
 
 /// The options that choose among the broker groups of a bucket.
 pub(super) fn group_args() -> [Arg; 2] {
-    let arg = |name: &'static str, value| Arg::new(name).long(name).value_name(value);
     [
-        arg("broker-name", "NAME")
+        option("broker-name", "NAME")
             .help("Broker group whose backup to use, if the bucket has several"),
-        arg("log-id", "ID").help("Log ID of that broker group, if several have had its name"),
+        option("log-id", "ID").help("Log ID of that broker group, if several have had its name"),
     ]
 }
 
@@ -55,22 +54,11 @@ struct Group {
 /// The bucket for a command, which would have to start again after a failed request.
 pub(crate) fn patient(conf: &raftmq_broker::config::Config) -> anyhow::Result<Bucket> {
     const PATIENCE: std::time::Duration = std::time::Duration::from_secs(300);
-    let open = |it: &Location| {
-        Location {
-            patience: PATIENCE,
-            ..it.clone()
-        }
-        .open()
+    let Some(mut location) = conf.node.archive.location.clone() else {
+        return Ok(Bucket::default());
     };
-    Ok(conf
-        .node
-        .archive
-        .location
-        .as_ref()
-        .map(open)
-        .transpose()
-        .map_err(anyhow::Error::msg)?
-        .unwrap_or_default())
+    location.patience = PATIENCE;
+    location.open().map_err(anyhow::Error::msg)
 }
 
 impl Remote {
@@ -229,8 +217,7 @@ pub(crate) fn list(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     for group in &groups {
         out.text(group.to_string())?;
     }
-    out.value(&json!({"backups": groups.iter().map(Group::summary).collect::<Vec<_>>()}))?;
-    out.flush()
+    out.finish(&json!({"backups": groups.iter().map(Group::summary).collect::<Vec<_>>()}))
 }
 
 /// Passes the files of a checkpoint to `consume` in pieces, each with the name of its file.

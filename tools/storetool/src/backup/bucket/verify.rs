@@ -47,10 +47,9 @@ pub(crate) fn verify(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow:
     }
     let backups: Vec<_> = groups.iter().map(Group::summary).collect();
     let fine = findings.is_empty();
-    out.value(
+    out.finish(
         &json!({"fine": fine, "findings": findings, "backups": backups, "packs": packs_read}),
     )?;
-    out.flush()?;
     Ok(fine)
 }
 
