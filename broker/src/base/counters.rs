@@ -57,13 +57,11 @@ impl Timed {
     ];
 
     fn of(code: i32, outcome: i32) -> Option<Timed> {
-        let is_done = outcome == response::SUCCESS;
         match code {
             request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
-                Some(if is_done {
-                    Timed::SendStored
-                } else {
-                    Timed::SendFailed
+                Some(match outcome {
+                    response::SUCCESS => Timed::SendStored,
+                    _ => Timed::SendFailed,
                 })
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => Some(match outcome {
@@ -117,18 +115,11 @@ impl Requests {
         let rows = self.counts.chunks_exact(OUTCOMES).enumerate();
         rows.flat_map(|(row, counts)| {
             let code = self.codes.get(row).and_then(|code| request::name(*code));
-            counts
-                .iter()
-                .enumerate()
-                .filter_map(move |(outcome, count)| {
-                    let count = count.load(Ordering::Relaxed);
-                    let outcome = i32::try_from(outcome).ok().and_then(response::name);
-                    (count > 0).then_some((
-                        code.unwrap_or("OTHER"),
-                        outcome.unwrap_or("OTHER"),
-                        count,
-                    ))
-                })
+            let code = code.unwrap_or("OTHER");
+            (0..).zip(counts).filter_map(move |(outcome, count)| {
+                let count = count.load(Ordering::Relaxed);
+                (count > 0).then(|| (code, response::name(outcome).unwrap_or("OTHER"), count))
+            })
         })
     }
 }

@@ -224,7 +224,7 @@ impl Limit {
         };
         let remark = format!("limit reached for {what}: {excess}; {remedy}");
         log_limited!(warn, "{remark}");
-        Err(Refusal::new(response::NO_PERMISSION, remark))
+        Err(Refusal::forbidden(remark))
     }
 }
 

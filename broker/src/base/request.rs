@@ -1,15 +1,19 @@
 //! One request on its way to its response, from a client's session or from another member.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raftmq_proto::body::{from_json, to_json};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::{FRONT_FIELD, Header, HeaderError};
 use raftmq_proto::message::record::RecordError;
 use raftmq_proto::reason::{self, Reason};
 use raftmq_remoting::{Responder, Session, audit};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 
@@ -85,12 +89,12 @@ impl Refusal {
     }
 
     /// A fault of the broker, or bad input for which there is no better code.
-    pub(crate) fn error(remark: impl Into<String>) -> Refusal {
-        Refusal::new(response::SYSTEM_ERROR, remark)
+    pub(crate) fn error(remark: impl Display) -> Refusal {
+        Refusal::new(response::SYSTEM_ERROR, remark.to_string())
     }
 
     /// The request may or may not take effect.
-    pub(crate) fn unknown(why: impl std::fmt::Display) -> Refusal {
+    pub(crate) fn unknown(why: impl Display) -> Refusal {
         Refusal::error(format!("outcome unknown: {why}"))
     }
 
@@ -118,13 +122,18 @@ impl Refusal {
     }
 
     /// A parameter outside its range.
-    pub(crate) fn invalid(remark: impl Into<String>) -> Refusal {
-        Refusal::new(response::INVALID_PARAMETER, remark)
+    pub(crate) fn invalid(remark: impl Display) -> Refusal {
+        Refusal::new(response::INVALID_PARAMETER, remark.to_string())
+    }
+
+    /// A permission, a setting or a limit does not allow the request.
+    pub(crate) fn forbidden(remark: impl Into<String>) -> Refusal {
+        Refusal::new(response::NO_PERMISSION, remark)
     }
 
     /// A message that may not be stored.
-    pub(crate) fn illegal(remark: impl Into<String>) -> Refusal {
-        Refusal::new(response::MESSAGE_ILLEGAL, remark)
+    pub(crate) fn illegal(remark: impl Display) -> Refusal {
+        Refusal::new(response::MESSAGE_ILLEGAL, remark.to_string())
     }
 
     pub(crate) fn into_response(self) -> RemotingCommand {
@@ -168,8 +177,27 @@ pub(crate) fn header<H: Header>(request: &RemotingCommand) -> Result<H, Refusal>
     Ok(H::decode(&request.ext_fields)?)
 }
 
+/// A field of a request's header; empty if it is absent.
+pub(crate) fn field<'r>(request: &'r RemotingCommand, name: &str) -> &'r str {
+    request.ext_fields.get(name).unwrap_or_default()
+}
+
+/// The JSON body of a request. `what` names it in the rejection.
+pub(crate) fn json_body<T: DeserializeOwned>(
+    request: &RemotingCommand,
+    what: &str,
+) -> Result<T, Refusal> {
+    let body = from_json(&request.body.to_bytes());
+    body.map_err(|error| Refusal::invalid(format!("malformed {what}: {error}")))
+}
+
 /// What a processor returns.
 pub(crate) type Outcome = Result<RemotingCommand, Refusal>;
+
+/// A success with a JSON body.
+pub(crate) fn json_response(body: &impl Serialize) -> Outcome {
+    Ok(RemotingCommand::success().with_body(to_json(body)))
+}
 
 /// Whether the gRPC listener has made this request for its client.
 pub(crate) fn is_from_front(request: &RemotingCommand) -> bool {
@@ -215,10 +243,7 @@ struct Callback(Option<Reply>);
 impl Drop for Callback {
     fn drop(&mut self) {
         if let Some(reply) = self.0.take() {
-            reply(
-                Refusal::error("outcome unknown: the request was dropped without a response")
-                    .into_response(),
-            );
+            reply(Refusal::unknown("the request was dropped without a response").into_response());
         }
     }
 }

@@ -1,8 +1,15 @@
 //! The wall clock, and the ticks of periodic tasks.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 pub(crate) use raftmq_raft::{next_tick, now_ms};
+
+/// A duration in whole milliseconds, saturating.
+pub(crate) fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
 
 /// Hour of the day in the machine's time zone, 0 to 23. An unknown zone counts as UTC.
 pub(crate) fn local_hour(now_ms: i64) -> u8 {

@@ -291,10 +291,8 @@ impl Forwarder {
         origin: Origin,
         hold: Hold,
     ) -> Result<RemotingCommand, NoReply> {
-        let (timeout, held) = (
-            FORWARD_TIMEOUT + hold_time(&request, hold),
-            hold != Hold::No,
-        );
+        let timeout = FORWARD_TIMEOUT + hold_time(&request, hold);
+        let held = hold != Hold::No;
         let replaced = self.replaced();
         let answer = self.group.forward_as(request, origin, timeout, held);
         let mut contact = self.group.quorum_state();
@@ -345,10 +343,8 @@ impl Forwarder {
 
     /// The refusal when the quorum is lost: there is no election to wait for.
     fn lost(&self, loss: &QuorumLoss) -> Unanswered {
-        Unanswered::NoLeader(Refusal::new(
-            response::SERVICE_NOT_AVAILABLE,
-            format!("{}; nothing was done, try again", self.text(loss)),
-        ))
+        let text = format!("{}; nothing was done, try again", self.text(loss));
+        Unanswered::NoLeader(Refusal::busy(text))
     }
 
     fn text(&self, loss: &QuorumLoss) -> String {

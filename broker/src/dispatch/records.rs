@@ -9,7 +9,7 @@ use raftmq_proto::message::id::parse_offset_message_id;
 use raftmq_proto::reason::Reason;
 
 use super::Dispatch;
-use crate::base::request::{Refusal, header};
+use crate::base::request::{Refusal, field, header};
 use crate::queues;
 
 pub(crate) type FindRecord = fn(&Dispatch, &RemotingCommand) -> Result<Bytes, Refusal>;
@@ -17,14 +17,13 @@ pub(crate) type FindRecord = fn(&Dispatch, &RemotingCommand) -> Result<Bytes, Re
 /// Fetches the message that a request refers to, if it is archived. The sender is authenticated by
 /// now, and its permission depends on that message.
 pub(super) async fn load(dispatch: &Dispatch, request: &RemotingCommand) -> Result<(), Refusal> {
-    let field = |name| request.ext_fields.get(name).unwrap_or_default();
     let position = match request.code {
         request::CONSUMER_SEND_MSG_BACK | request::VIEW_MESSAGE_BY_ID => {
-            field("offset").parse().ok()
+            field(request, "offset").parse().ok()
         }
-        request::CONSUME_MESSAGE_DIRECTLY => {
-            parse_offset_message_id(field("msgId")).ok().map(|it| it.1)
-        }
+        request::CONSUME_MESSAGE_DIRECTLY => parse_offset_message_id(field(request, "msgId"))
+            .ok()
+            .map(|it| it.1),
         _ => None,
     };
     match position {
@@ -40,12 +39,12 @@ fn at(dispatch: &Dispatch, position: Option<u64>, given: &str) -> Result<Bytes, 
 }
 
 pub(super) fn by_offset(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Bytes, Refusal> {
-    let given = request.ext_fields.get("offset").unwrap_or_default();
+    let given = field(request, "offset");
     at(dispatch, given.parse().ok(), given)
 }
 
 pub(super) fn by_id(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Bytes, Refusal> {
-    let given = request.ext_fields.get("msgId").unwrap_or_default();
+    let given = field(request, "msgId");
     let position = parse_offset_message_id(given).ok();
     at(dispatch, position.map(|(_, position)| position), given)
 }

@@ -58,13 +58,9 @@ async fn answer(
     sender: Sender<'_>,
 ) -> Outcome {
     let header = SendMessageRequestHeader::decode_for_code(request.code, &request.ext_fields)?;
-    let moment = dispatch.sends.context(request);
-    let place = checks::place(
-        &dispatch.sends.rules,
-        &dispatch.sends.lookup,
-        &header,
-        moment,
-    )?;
+    let sends = &dispatch.sends;
+    let moment = sends.context(request);
+    let place = checks::place(&sends.rules, &sends.lookup, &header, moment)?;
     let queue_id = match place {
         Placement::At(place) => place.queue_id,
         Placement::After(_) => header.queue_id.max(0),
@@ -178,15 +174,7 @@ async fn push_here(
 }
 
 /// Handles request 326 from another member: a reply for a client that may be connected here.
-pub(crate) fn pass_on(dispatch: &Arc<Dispatch>, pending: PendingRequest) {
-    let owned = Arc::clone(dispatch);
-    dispatch.cx.runtime.spawn(async move {
-        let outcome = pass_on_here(&owned, &pending.request).await;
-        pending.finish(outcome);
-    });
-}
-
-async fn pass_on_here(dispatch: &Dispatch, request: &RemotingCommand) -> Outcome {
+pub(crate) async fn pass_on(dispatch: &Dispatch, request: &RemotingCommand) -> Outcome {
     let header: ReplyMessageRequestHeader = header(request)?;
     let given = header.properties.as_deref().unwrap_or_default();
     let client_id = properties::get(given, properties::REPLY_TO_CLIENT).unwrap_or_default();
@@ -205,11 +193,8 @@ async fn store(
     request: &RemotingCommand,
     sender: Sender<'_>,
 ) -> Option<SendMessageResponseHeader> {
-    let setting = dispatch
-        .admin
-        .settings
-        .at_start
-        .get("storeReplyMessageEnable");
+    let settings = &dispatch.admin.settings;
+    let setting = settings.at_start.get("storeReplyMessageEnable");
     if setting.is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
         return None;
     }
@@ -219,24 +204,16 @@ async fn store(
         SEND_REPLY_MESSAGE => SEND_MESSAGE,
         _ => SEND_MESSAGE_V2,
     };
-    let answer = if dispatch.cx.group.serves() {
+    let group = &dispatch.cx.group;
+    let answer = if group.serves() {
         let (tell, told) = oneshot::channel();
         let done = Box::new(move |answer| drop(tell.send(answer)));
-        dispatch.handle(PendingRequest::from_peer(
-            message,
-            client,
-            Principal::Member,
-            done,
-        ));
+        let pending = PendingRequest::from_peer(message, client, Principal::Member, done);
+        dispatch.handle(pending);
         let told = tokio::time::timeout(STORE_WITHIN, told).await;
         told.ok().and_then(Result::ok)
     } else {
-        let forwarded = dispatch
-            .cx
-            .group
-            .forward(message, client, STORE_WITHIN)
-            .await;
-        forwarded.ok()
+        group.forward(message, client, STORE_WITHIN).await.ok()
     };
     let stored = answer
         .as_ref()

@@ -26,7 +26,7 @@ use crate::base::access::Action::{
 };
 use crate::base::access::{Access, Resource, Resources, checked_code, checked_request};
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, PendingRequest, Refusal, json_response};
 use crate::dispatch::Dispatch;
 use crate::features::admin::settings;
 use crate::features::cluster::peers;
@@ -142,9 +142,8 @@ pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
     }
     if let Some(code) = checked_code(request) {
         let action = find(code)?.access.action;
-        let allow = Now(|_, _| Ok(RemotingCommand::success()));
         let is_change = matches!(action, Create | Update | Delete | Grant);
-        return is_change.then(|| row(action, checked, Here, allow));
+        return is_change.then(|| row(action, checked, Here, ALLOW));
     }
     if request.code == request::RAFT_CHECK_ACCESS {
         let has = |field| request.ext_fields.get(field).is_some();
@@ -170,12 +169,10 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         SEND_MESSAGE_V2                     => SEND,
         SEND_BATCH_MESSAGE                  => row(Pub, topic, Leader(Deduplicated),
             Take(|d, r, _| d.sends.process(r))),
-        SEND_REPLY_MESSAGE                  => row(Reply, topic, Here,
-            Take(|d, r, _| reply::reply(d, r))),
-        SEND_REPLY_MESSAGE_V2               => row(Reply, topic, Here,
+        SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2 => row(Reply, topic, Here,
             Take(|d, r, _| reply::reply(d, r))),
         PUSH_REPLY_MESSAGE_TO_CLIENT        => row(Internal, cluster, Here,
-            Take(|d, r, _| reply::pass_on(d, r))),
+            Later(|d, r| Box::pin(reply::pass_on(d, r)))),
         CONSUMER_SEND_MSG_BACK              => row(Sub, group, Leader(Never),
             Later(|d, r| Box::pin(d.sends.give_back(r)))).on(Receive, records::by_offset),
         END_TRANSACTION                     => row(Pub, none, Leader(Idempotent),
@@ -187,7 +184,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RECALL_MESSAGE                      => row(Pub, topic, Leader(Idempotent),
             Later(|d, r| Box::pin(d.sends.recall(r)))),
         GET_ALL_DELAY_OFFSET                => row(List, cluster, LeaderElseHere,
-            Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.cx.config.delays)))),
+            Later(|d, _| Box::pin(d.admin.all_delay_offsets()))),
         GET_TIMER_METRICS                   => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.timer_metrics()))),
         RAFT_PENDING_MESSAGES               => row(Read, topic, Leader(Reads),
@@ -269,9 +266,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.clients.consumer_ids(r)))),
         GET_CONSUMER_CONNECTION_LIST        => row(Get, group, Here,
             Take(|d, r, _| d.admin.list_clients(r))),
-        GET_PRODUCER_CONNECTION_LIST        => row(Get, cluster, Here,
-            Take(|d, r, _| d.admin.list_clients(r))),
-        GET_ALL_PRODUCER_INFO               => row(Get, cluster, Here,
+        GET_PRODUCER_CONNECTION_LIST | GET_ALL_PRODUCER_INFO => row(Get, cluster, Here,
             Take(|d, r, _| d.admin.list_clients(r))),
         GET_CONSUMER_RUNNING_INFO           => row(Get, group, Here,
             Later(|d, r| Box::pin(d.admin.ask_consumer(r)))),
@@ -373,7 +368,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_BROKER_CONFIG                   => row(List, cluster, Here,
             Now(|d, _| d.admin.settings.configuration())),
         UPDATE_BROKER_CONFIG                => row(Update, cluster, Here,
-            Take(|d, r, _| settings::update(&d.admin.settings, &d.cx.runtime, r))),
+            Take(|d, r, _| settings::update(&d.admin.settings, r))),
         VIEW_BROKER_STATS_DATA              => row(Get, cluster, LeaderElseHere,
             Now(|d, r| d.admin.stats_item(r))),
         GET_BROKER_RUNTIME_INFO             => row(List, cluster, Here,
@@ -445,27 +440,21 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.adoption.report(r)))),
 
         // Access control
-        UPDATE_AND_CREATE_ACL_CONFIG        => GRANT,
-        DELETE_ACL_CONFIG                   => GRANT,
-        UPDATE_GLOBAL_WHITE_ADDRS_CONFIG    => GRANT,
-        AUTH_CREATE_USER                    => GRANT,
-        AUTH_UPDATE_USER                    => GRANT,
-        AUTH_DELETE_USER                    => GRANT,
-        AUTH_CREATE_ACL                     => GRANT,
-        AUTH_UPDATE_ACL                     => GRANT,
-        AUTH_DELETE_ACL                     => GRANT,
-        GET_BROKER_CLUSTER_ACL_INFO         => RULES,
-        AUTH_GET_USER                       => RULES,
-        AUTH_LIST_USER                      => RULES,
-        AUTH_GET_ACL                        => RULES,
-        AUTH_LIST_ACL                       => RULES,
+        UPDATE_AND_CREATE_ACL_CONFIG | DELETE_ACL_CONFIG | UPDATE_GLOBAL_WHITE_ADDRS_CONFIG
+        | AUTH_CREATE_USER | AUTH_UPDATE_USER | AUTH_DELETE_USER
+        | AUTH_CREATE_ACL | AUTH_UPDATE_ACL | AUTH_DELETE_ACL
+                                            => row(Grant, cluster, ConfirmedLeader(Idempotent),
+            Later(|d, r| Box::pin(d.guard.rules.change(r)))),
+        GET_BROKER_CLUSTER_ACL_INFO | AUTH_GET_USER | AUTH_LIST_USER | AUTH_GET_ACL | AUTH_LIST_ACL
+                                            => row(Get, cluster, Here,
+            Now(|d, r| d.guard.rules.query(&r.request))),
         RAFT_AWAIT_RULES                    => row(Internal, cluster, Here,
             Later(|d, r| Box::pin(d.guard.rules.await_rules(r)))),
         RAFT_CHECK_ACCESS                   => check_access(Route),
         RAFT_PERMISSIONS                    => row(List, none, Here,
             Now(|d, r| Ok(d.guard.permissions(r)))),
         RAFT_SECURITY_STATUS                => row(List, cluster, Here,
-            Now(|d, _| Ok(RemotingCommand::success().with_body(d.security_status().to_json())))),
+            Now(|d, _| json_response(&d.security_status()))),
 
         code if unsupported::why(code).is_some() => NOT_HERE,
         _ => return None,
@@ -567,20 +556,6 @@ const SAVE_OFFSET: Row = Row {
     )
 };
 
-const GRANT: Row = row(
-    Grant,
-    cluster,
-    ConfirmedLeader(Idempotent),
-    Later(|d, r| Box::pin(d.guard.rules.change(r))),
-);
-
-const RULES: Row = row(
-    Get,
-    cluster,
-    Here,
-    Now(|d, r| d.guard.rules.query(&r.request)),
-);
-
 /// The handlers of summaries leave out what the sender may not see, if it asks for no more.
 fn summarized(request: &RemotingCommand) -> Vec<Resource<'_>> {
     match request.ext_fields.get(VISIBLE_FIELD) {
@@ -599,14 +574,12 @@ fn checked(check: &RemotingCommand) -> Vec<Resource<'_>> {
     resources.into_iter().map(Resource::into_owned).collect()
 }
 
+/// For requests that ask only whether they pass the access check.
+const ALLOW: Handler = Now(|_, _| Ok(RemotingCommand::success()));
+
 /// For the gRPC calls that need a permission, but no request to a broker group.
 const fn check_access(action: Action) -> Row {
-    row(
-        action,
-        both,
-        Here,
-        Now(|_, _| Ok(RemotingCommand::success())),
-    )
+    row(action, both, Here, ALLOW)
 }
 
 impl Row {

@@ -77,21 +77,15 @@ pub(super) fn topic_list(request: &RemotingCommand) -> Vec<Resource<'_>> {
 
 pub(super) fn deleted_topics(request: &RemotingCommand) -> Vec<Resource<'_>> {
     body(request, |list: DeletedTopics| {
-        Vec::from_iter(
-            list.topic_list
-                .into_iter()
-                .map(|it| Resource::Topic(it.into())),
-        )
+        let topics = list.topic_list.into_iter();
+        Vec::from_iter(topics.map(|it| Resource::Topic(it.into())))
     })
 }
 
 pub(super) fn deleted_groups(request: &RemotingCommand) -> Vec<Resource<'_>> {
     body(request, |list: DeletedGroups| {
-        Vec::from_iter(
-            list.group_name_list
-                .into_iter()
-                .map(|it| Resource::Group(it.into())),
-        )
+        let groups = list.group_name_list.into_iter();
+        Vec::from_iter(groups.map(|it| Resource::Group(it.into())))
     })
 }
 

@@ -20,8 +20,6 @@ use crate::listeners::start_error::StartError;
 /// A member as the front sees it.
 pub(crate) struct FrontMember {
     pub(crate) dispatch: Arc<Dispatch>,
-    /// `namesrvAddr`.
-    pub(crate) nameservers: Vec<String>,
 }
 
 impl Member for FrontMember {
@@ -88,7 +86,7 @@ impl Member for FrontMember {
         // Those that list this member are resolved, and known to respond.
         let registered = self.dispatch.cx.registered.nameservers();
         match registered.is_empty() {
-            true => self.nameservers.clone(),
+            true => self.dispatch.cx.nameservers().to_vec(),
             false => registered,
         }
     }
@@ -122,11 +120,8 @@ pub(crate) fn start(nodes: &[&NodeConfig]) -> anyhow::Result<(Front, Option<Acce
     // Otherwise the shared port would admit clients that a member's own ports reject.
     let is_off = config.address.is_none() && configs.iter().all(|it| it.endpoint.is_none());
     let agrees = |other: &&NodeConfig| {
-        other
-            .tls
-            .grpc_acceptor()
-            .admits_like(node.tls.grpc_acceptor())
-            && other.tls.proxies == node.tls.proxies
+        let (one, other) = (&node.tls, &other.tls);
+        other.grpc_acceptor().admits_like(one.grpc_acceptor()) && other.proxies == one.proxies
     };
     anyhow::ensure!(
         is_off || nodes.iter().all(agrees),

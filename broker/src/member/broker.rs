@@ -17,8 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::runtime::spawn;
 use crate::config::{Config, EndpointConfig};
-use crate::features::cluster::addresses::Access;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::addresses::{Access, Addresses};
 use crate::features::cluster::register::{BrokerInfo, Changes, Registrar};
 use crate::features::messaging::offsets::{self, Offsets};
 use crate::listeners::endpoint::{Endpoint, Ports};
@@ -43,7 +42,6 @@ const ENDPOINT_DRAIN: Duration = Duration::from_millis(500);
 /// A running member.
 pub struct Broker {
     group: Group,
-    address: SocketAddr,
     servers: Arc<[Server; 2]>,
     endpoint: Option<Endpoint>,
     grpc: Grpc,
@@ -145,17 +143,12 @@ impl Broker {
                     ..ServerOptions::new(SocketAddr::new(endpoint.bind, endpoint.port))
                 };
                 let ports = ClientPorts::new(node, options, ENDPOINT_KEY, &dispatch);
-                Endpoint::start(
-                    group.clone(),
-                    Ports::Remoting(Box::new(ports)),
-                    peers(),
-                    access_tx,
-                )
+                let ports = Ports::Remoting(Box::new(ports));
+                Endpoint::start(group.clone(), ports, peers(), access_tx)
             });
             dispatch.front.get_or_init(|| front.clone());
             front.attach(Arc::new(FrontMember {
                 dispatch: Arc::clone(&dispatch),
-                nameservers: node.nameservers.addresses.clone(),
             }));
             let grpc = Grpc {
                 endpoint: node.grpc.endpoint.map(|address| {
@@ -185,11 +178,9 @@ impl Broker {
             );
             let (made_tx, made) = watch::channel(false);
             let mut tasks = dispatch.spawn_tasks(made_tx);
-            let address = servers[0].local_addr();
             tasks.extend([creating, spawn(addresses.follow_dns())]);
             Ok(Broker {
                 group,
-                address,
                 servers,
                 endpoint,
                 grpc,
@@ -204,7 +195,7 @@ impl Broker {
 
     /// Where this member listens for clients.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.servers[0].local_addr()
     }
 
     /// The member's part in its group.

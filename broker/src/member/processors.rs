@@ -195,12 +195,7 @@ pub(super) fn assemble(
             dispatch: Weak::<Dispatch>::clone(dispatch),
         });
         let adoption = Adoption::new(cx(), Arc::clone(&sends), Arc::clone(&transactions));
-        let scaling = Scaling::new(
-            cx(),
-            Arc::clone(&admin),
-            Arc::clone(&sends),
-            Arc::clone(&pops),
-        );
+        let scaling = Scaling::new(Arc::clone(&admin), Arc::clone(&sends), Arc::clone(&pops));
         let diagnosis = Diagnosis::new(Arc::clone(&admin), Arc::clone(&pops), Arc::clone(&locks));
         Dispatch {
             cx: cx(),

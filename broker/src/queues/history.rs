@@ -228,7 +228,7 @@ impl History {
     ) -> Result<T, Refusal> {
         let outcome = timeout(limit, self.when_free(read)).await;
         let outcome = outcome.map_err(|_elapsed| slow_bucket())?;
-        outcome.map_err(|error| Refusal::error(error.to_string()))
+        outcome.map_err(Refusal::error)
     }
 
     /// As [`State::offset_by_time`], with the archived messages.
@@ -241,8 +241,7 @@ impl History {
     ) -> Result<u64, Refusal> {
         let state = self.state();
         let in_log = |time_ms, boundary| {
-            read::offset_by_time(state, topic, queue_id, time_ms, boundary)
-                .map_err(|error| Refusal::error(error.to_string()))
+            read::offset_by_time(state, topic, queue_id, time_ms, boundary).map_err(Refusal::error)
         };
         loop {
             let (local, archived) = below_log(state, topic, queue_id);

@@ -16,7 +16,7 @@ use raftmq_proto::message::id::parse_offset_message_id;
 use raftmq_remoting::{ClientError, Session};
 
 use super::Admin;
-use crate::base::request::{Outcome, Refusal, header};
+use crate::base::request::{Outcome, Refusal, header, json_response};
 use crate::features::clients::registry::Client;
 use crate::features::cluster::peers::{self, Peers};
 
@@ -51,7 +51,7 @@ impl Admin {
             Refusal::error(text)
         })?;
         let state = self.cx.state();
-        let record = self.pulls.cx.history.view(offset).ok_or_else(|| {
+        let record = self.cx.history.view(offset).ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))
         })?;
         let mut question = RemotingCommand::request(request.code);
@@ -99,10 +99,8 @@ impl Admin {
                 Ok(answer)
             }
             Err(ClientError::Timeout { .. }) => {
-                let text = format!(
-                    "consumer {who} Timeout: no response within {} s",
-                    ASK_TIMEOUT.as_secs()
-                );
+                let seconds = ASK_TIMEOUT.as_secs();
+                let text = format!("consumer {who} Timeout: no response within {seconds} s");
                 Err(Refusal::new(response::CONSUME_MSG_TIMEOUT, text))
             }
             Err(error) => Err(Refusal::error(format!(
@@ -177,11 +175,10 @@ impl Admin {
             let said = status.inspect_err(|why| tracing::info!(client_id = id, why, "no status"));
             Some((id, said.ok()?.message_queue_table))
         });
-        let body = GetConsumerStatusBody {
+        json_response(&GetConsumerStatusBody {
             consumer_table: consumer_table.collect(),
             ..GetConsumerStatusBody::default()
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// A group's consumers by client id: all, or only `wanted`. Of a client's connections, the one with the newest heartbeat

@@ -2,7 +2,6 @@
 //! which a user who may query the topic's messages by key or ID need not have.
 
 use raftmq_proto::body::perm;
-use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageRequestHeader;
 
@@ -17,37 +16,17 @@ const BYTES_MAX: usize = 256 * 1024;
 
 impl Admin {
     pub(crate) async fn read_queue(&self, request: &RemotingCommand) -> Outcome {
-        let PullMessageRequestHeader {
-            topic,
-            queue_id,
-            queue_offset,
-            max_msg_nums,
-            ..
-        } = header(request)?;
+        let header: PullMessageRequestHeader = header(request)?;
+        let (topic, queue_id) = (header.topic, header.queue_id);
         let state = self.cx.state().clone();
-        let config = state
-            .topic(&topic)
-            .ok_or_else(|| Refusal::no_topic(&topic))?;
-        if !perm::is_readable(config.perm) {
-            return Err(Refusal::new(
-                response::NO_PERMISSION,
-                format!("topic {topic} is not readable"),
-            ));
+        if !perm::is_readable(self.cx.existing_topic(&topic)?.perm) {
+            return Err(Refusal::forbidden(format!("topic {topic} is not readable")));
         }
-        let count = max_msg_nums.clamp(1, MESSAGES_MAX).unsigned_abs() as usize;
-        let from = queues::next_stored(
-            &state,
-            &topic,
-            queue_id,
-            queue_offset.max(0).cast_unsigned(),
-        );
-        let place = self
-            .pulls
-            .cx
-            .history
-            .fetch(&topic, queue_id, from, false)
-            .await;
-        let place = place.map_err(|error| Refusal::error(error.to_string()))?;
+        let count = header.max_msg_nums.clamp(1, MESSAGES_MAX).unsigned_abs() as usize;
+        let offset = header.queue_offset.max(0).cast_unsigned();
+        let from = queues::next_stored(&state, &topic, queue_id, offset);
+        let place = self.cx.history.fetch(&topic, queue_id, from, false).await;
+        let place = place.map_err(Refusal::error)?;
         let place = place.ok_or_else(queues::slow_bucket)?;
         respond(move || {
             let mut body = Vec::new();

@@ -16,7 +16,7 @@ use raftmq_proto::header::{
 use raftmq_remoting::Session;
 
 use super::Admin;
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, PendingRequest, Refusal, json_response};
 use crate::base::runtime::spawn;
 use crate::base::time::now_ms;
 use crate::features::clients::registry::Client;
@@ -51,18 +51,13 @@ impl Admin {
             let text = format!("the consumer group[{}] not online", header.consumer_group);
             return Err(Refusal::new(response::CONSUMER_NOT_ONLINE, text));
         };
-        let body = ConsumerConnection {
+        json_response(&ConsumerConnection {
             connection_set: group.processes().into_iter().map(row).collect(),
             consume_from_where: group.consume_from_where,
             consume_type: group.consume_type,
             message_model: group.message_model,
-            subscription_table: group
-                .subscriptions()
-                .iter()
-                .map(|(topic, s)| (topic.clone(), s.clone()))
-                .collect(),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+            subscription_table: group.subscriptions().clone().into_iter().collect(),
+        })
     }
 
     /// Answers `GET_PRODUCER_CONNECTION_LIST` (204).
@@ -75,10 +70,9 @@ impl Admin {
                 header.producer_group
             )));
         }
-        let body = ProducerConnection {
+        json_response(&ProducerConnection {
             connection_set: newest(producers.iter()).into_values().map(row).collect(),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `GET_ALL_PRODUCER_INFO` (328).
@@ -102,15 +96,15 @@ impl Admin {
             let producers = newest(clients).into_values().map(info);
             (group.to_owned(), producers.collect())
         });
-        let body = ProducerTableInfo {
+        json_response(&ProducerTableInfo {
             data: data.collect(),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 }
 
 /// The body that lists each client once; `None` if no member has a list.
 fn merge(code: i32, own: Option<&RemotingCommand>, others: &[RemotingCommand]) -> Option<Vec<u8>> {
+    let id_of: fn(&ConnectionRow) -> &String = |it| &it.client_id;
     let listed = others.iter().filter(|it| it.code == response::SUCCESS);
     let bodies = own.into_iter().chain(listed).map(|it| it.body.to_bytes());
     match code {
@@ -123,9 +117,7 @@ fn merge(code: i32, own: Option<&RemotingCommand>, others: &[RemotingCommand]) -
             });
             let mut all = lists.next()?;
             for list in lists {
-                add(&mut all.connection_set, list.connection_set, |it| {
-                    &it.client_id
-                });
+                add(&mut all.connection_set, list.connection_set, id_of);
                 for (topic, subscription) in list.subscription_table {
                     all.subscription_table.entry(topic).or_insert(subscription);
                 }
@@ -136,9 +128,7 @@ fn merge(code: i32, own: Option<&RemotingCommand>, others: &[RemotingCommand]) -
             let mut lists = bodies.filter_map(|body| ProducerConnection::from_json(&body).ok());
             let mut all = lists.next()?;
             for list in lists {
-                add(&mut all.connection_set, list.connection_set, |it| {
-                    &it.client_id
-                });
+                add(&mut all.connection_set, list.connection_set, id_of);
             }
             Some(all.to_json())
         }
@@ -146,9 +136,8 @@ fn merge(code: i32, own: Option<&RemotingCommand>, others: &[RemotingCommand]) -
             let mut all = ProducerTableInfo::default();
             let tables = bodies.filter_map(|body| ProducerTableInfo::from_json(&body).ok());
             for (group, producers) in tables.flat_map(|table| table.data) {
-                add(all.data.entry(group).or_default(), producers, |it| {
-                    &it.client_id
-                });
+                let known = all.data.entry(group).or_default();
+                add(known, producers, |it| &it.client_id);
             }
             Some(all.to_json())
         }

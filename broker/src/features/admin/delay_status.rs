@@ -50,10 +50,8 @@ fn fields(
         let end = wire(state.next_offset(SCHEDULE_TOPIC, level - 1));
         if end > 0 {
             with_level += (end - next).max(0);
-            fields.push((
-                format!("scheduleMessageOffset_{level}"),
-                format!("{next},{end}"),
-            ));
+            let key = format!("scheduleMessageOffset_{level}");
+            fields.push((key, format!("{next},{end}")));
         }
     }
     let rows = state.rows(table::TIMERS, &[], ROWS_MAX)?;

@@ -1,6 +1,5 @@
 //! Deletes topics, their messages, and subscription groups (requests 207, 215, 5002, 5003, 41020).
 
-use raftmq_proto::body::from_json;
 use raftmq_proto::command::{DeleteGroup, Op};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{DeleteSubscriptionGroupRequestHeader, DeleteTopicRequestHeader};
@@ -12,7 +11,7 @@ use raftmq_scaling::retire::backlog;
 use super::Admin;
 use super::subscriptions::allow_all;
 use crate::base::limits::check_length;
-use crate::base::request::{Outcome, Refusal, header};
+use crate::base::request::{Outcome, Refusal, header, json_body};
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::cluster::system;
 
@@ -55,8 +54,7 @@ impl Admin {
 
     /// Handles `DELETE_TOPIC_IN_BROKER_LIST` (5002).
     pub(crate) async fn delete_topic_list(&self, request: &RemotingCommand) -> Outcome {
-        let body: DeletedTopics = from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::invalid(format!("malformed topicList: {error}")))?;
+        let body: DeletedTopics = json_body(request, "topicList")?;
         check_count("topicList", &body.topic_list)?;
         self.delete_topics(body.topic_list).await
     }
@@ -66,11 +64,7 @@ impl Admin {
             if topic.trim().is_empty() {
                 return Err(Refusal::invalid("The specified topic is blank."));
             }
-            if self.cx.config.topics.get().protect_system_topics
-                && system::is_system_topic(&self.cx.names, topic)
-            {
-                return Err(system_topic(topic));
-            }
+            self.check_unprotected(topic)?;
         }
         let mut count = 0;
         for (done, topic) in topics.into_iter().enumerate() {
@@ -90,8 +84,7 @@ impl Admin {
 
     /// Handles `DELETE_SUBSCRIPTION_GROUP_LIST` (5003).
     pub(crate) async fn delete_group_list(&self, request: &RemotingCommand) -> Outcome {
-        let body: DeletedGroups = from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::invalid(format!("malformed groupNameList: {error}")))?;
+        let body: DeletedGroups = json_body(request, "groupNameList")?;
         check_count("groupNameList", &body.group_name_list)?;
         self.delete_groups(&body.group_name_list, body.clean_offset)
             .await
@@ -124,6 +117,15 @@ impl Admin {
         Ok(RemotingCommand::success())
     }
 
+    /// Rejects a change of a system topic, unless `validateSystemTopicWhenUpdateTopic` is off.
+    pub(super) fn check_unprotected(&self, topic: &str) -> Result<(), Refusal> {
+        let is_protected = self.cx.config.topics.get().protect_system_topics;
+        match is_protected && system::is_system_topic(&self.cx.names, topic) {
+            true => Err(system_topic(topic)),
+            false => Ok(()),
+        }
+    }
+
     /// Pending messages wait in system topics, so no setting allows removing messages from those.
     pub(super) fn check_purgeable(&self, topic: &str) -> Result<(), Refusal> {
         match name::is_system_topic(topic) && topic != name::TRACE_TOPIC {
@@ -143,11 +145,8 @@ impl Admin {
                 ))
             })
         };
-        let before_ms = request
-            .ext_fields
-            .get(BEFORE_FIELD)
-            .map(parse)
-            .transpose()?;
+        let before = request.ext_fields.get(BEFORE_FIELD);
+        let before_ms = before.map(parse).transpose()?;
         let count = self.expiry.purge(&topic, before_ms).await?;
         tracing::info!(topic, count, "topic purged");
         Ok(RemotingCommand::success().with_field(PURGED_FIELD, count.to_string()))

@@ -7,7 +7,6 @@ use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, DataVersion, DelayOffsetSerializeWrapper, TimerMetric,
     TimerMetricsSerializeWrapper,
 };
-use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties};
 use raftmq_proto::table;
@@ -15,9 +14,9 @@ use raftmq_store::State;
 use raftmq_store::state::Boundary;
 
 use super::{Admin, wire};
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, PendingRequest, Refusal, json_response};
 use crate::base::runtime::spawn_blocking;
-use crate::base::time::now_ms;
+use crate::base::time::{millis, now_ms};
 use crate::config::later::DelayConfig;
 use crate::features::messaging::timers::due::due_of;
 use crate::queues;
@@ -43,22 +42,22 @@ impl Admin {
                     .insert(queue_id, known.unwrap_or(applied));
             }
         }
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        json_response(&body)
     }
 
     /// Answers `GET_TIMER_METRICS` (61).
     pub(crate) async fn timer_metrics(&self) -> Outcome {
         let state = self.cx.state().clone();
         let body = spawn_blocking(move || timers_by_topic(&state)).await??;
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        json_response(&body)
     }
 
     /// Answers `GET_ALL_DELAY_OFFSET` (45).
-    pub(crate) async fn all_delay_offsets(&self, delays: &DelayConfig) -> Outcome {
-        let (state, delays) = (self.cx.state().clone(), delays.clone());
+    pub(crate) async fn all_delay_offsets(&self) -> Outcome {
+        let (state, delays) = (self.cx.state().clone(), self.cx.config.delays.clone());
         let now_ms = self.cx.now_ms();
         let body = spawn_blocking(move || delay_offsets(&state, &delays, now_ms)).await??;
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        json_response(&body)
     }
 }
 
@@ -88,8 +87,7 @@ pub(super) fn delay_offsets(
         ..DelayOffsetSerializeWrapper::default()
     };
     for (queue_id, delay) in (0..).zip(&delays.levels) {
-        let delay = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
-        let sent = done_until.saturating_sub(delay);
+        let sent = done_until.saturating_sub(millis(*delay));
         let offset =
             queues::offset_by_time(state, name::SCHEDULE_TOPIC, queue_id, sent, Boundary::Lower)?;
         body.offset_table.insert(queue_id + 1, wire(offset));

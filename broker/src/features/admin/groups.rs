@@ -21,7 +21,7 @@ use crate::base::access::{Action, Resource};
 use crate::base::groups::updated;
 use crate::base::limits::check_length;
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, PendingRequest, Refusal, json_response};
 use crate::features::cluster::metadata_writer::{self, Change};
 
 /// Maximum size of one group's settings in JSON.
@@ -69,13 +69,9 @@ impl Admin {
         configs: &[SubscriptionGroupConfig],
     ) -> Outcome {
         for config in configs {
-            name::check_group(&config.group_name)
-                .map_err(|error| Refusal::invalid(error.to_string()))?;
-            check_length(
-                "the group's configuration",
-                config.to_json().len(),
-                CONFIG_BYTES_MAX,
-            )?;
+            name::check_group(&config.group_name).map_err(Refusal::invalid)?;
+            let bytes = config.to_json().len();
+            check_length("the group's configuration", bytes, CONFIG_BYTES_MAX)?;
             // Zero and less mean what they mean in RocketMQ: no retries for retryQueueNums, and the dead-letter topic at once for
             // retryMaxTimes. But the retry topic gets as many queues as are asked for here, and each consumer lists them all.
             let queues = config.retry_queue_nums;
@@ -117,30 +113,25 @@ impl Admin {
         let state = self.cx.state();
         let groups = state.groups();
         let total = i32::try_from(groups.len()).unwrap_or(i32::MAX);
-        let one = |group: &std::sync::Arc<SubscriptionGroupConfig>| {
-            (
-                group.group_name.clone(),
-                SubscriptionGroupConfig::clone(group),
-            )
-        };
+        let table = groups
+            .iter()
+            .map(|it| (it.group_name.clone(), (**it).clone()));
         let body = SubscriptionGroupWrapper {
             data_version: state.group_version(),
-            subscription_group_table: groups.iter().map(one).collect(),
+            subscription_group_table: table.collect(),
             forbidden_table: forbidden_table(state),
         };
         let header = GetAllSubscriptionGroupResponseHeader {
             total_group_num: total,
         };
-        Ok(RemotingCommand::success()
-            .with_header(&header)
-            .with_body(body.to_json()))
+        Ok(json_response(&body)?.with_header(&header))
     }
 
     /// Answers `GET_SUBSCRIPTIONGROUP_CONFIG` (352).
     pub(crate) fn one_group(&self, pending: &PendingRequest) -> Outcome {
         let header: GetSubscriptionGroupConfigRequestHeader = pending.header()?;
         match self.cx.state().group(&header.group) {
-            Some(group) => Ok(RemotingCommand::success().with_body(group.to_json())),
+            Some(group) => json_response(&*group),
             None => {
                 let text = format!("No group in this broker. group: {}", header.group);
                 Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text))
@@ -152,13 +143,8 @@ impl Admin {
     pub(crate) fn groups_of_topic(&self, pending: &PendingRequest) -> Outcome {
         let header: QueryTopicConsumeByWhoRequestHeader = pending.header()?;
         let mut group_list = self.clients.registry().groups_of_topic(&header.topic);
-        group_list.extend(
-            self.cx
-                .state()
-                .groups_of_topic(&header.topic)
-                .iter()
-                .map(ToString::to_string),
-        );
-        Ok(RemotingCommand::success().with_body(GroupList { group_list }.to_json()))
+        let with_offsets = self.cx.state().groups_of_topic(&header.topic);
+        group_list.extend(with_offsets.iter().map(ToString::to_string));
+        json_response(&GroupList { group_list })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_proto::body::{
     ConsumeStats, ConsumeStatsList, MessageQueue, OffsetWrapper, QueryConsumeTimeSpanBody,
-    QueryCorrectionOffsetBody, QueueTimeSpan, TopicConfig, to_json,
+    QueryCorrectionOffsetBody, QueueTimeSpan, TopicConfig,
 };
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
@@ -15,7 +15,7 @@ use raftmq_proto::header::{
 use raftmq_scaling::unread;
 
 use super::{Admin, wire};
-use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header, json_response};
 use crate::queues;
 
 impl Admin {
@@ -27,8 +27,7 @@ impl Admin {
             let topic = header.topic.as_deref().filter(|it| !it.is_empty());
             let unread = (self.holders)
                 .unread(|it| it.group == *group && topic.is_none_or(|topic| it.topic == topic));
-            let body = to_json(&unread::Report { unread });
-            return Ok(RemotingCommand::success().with_body(body));
+            return json_response(&unread::Report { unread });
         }
         let state = self.cx.state();
         let mut stats = ConsumeStats::default();
@@ -40,7 +39,7 @@ impl Admin {
             stats.offset_table.extend(of_topic.offset_table);
             stats.consume_tps += of_topic.consume_tps;
         }
-        Ok(RemotingCommand::success().with_body(stats.to_json()))
+        json_response(&stats)
     }
 
     /// Answers `GET_BROKER_CONSUME_STATS` (317) on the leader, with all groups in all topics that they consume.
@@ -71,7 +70,7 @@ impl Admin {
             // A broker may have thousands of groups: other requests get their turn between two of them.
             tokio::task::yield_now().await;
         }
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        json_response(&body)
     }
 
     fn lag_in_topic(&self, group: &str, topic: &TopicConfig) -> ConsumeStats {
@@ -116,10 +115,9 @@ impl Admin {
                 delay_time: waits.map_or(0, |since| self.cx.now_ms() - since),
             }
         };
-        let body = QueryConsumeTimeSpanBody {
+        json_response(&QueryConsumeTimeSpanBody {
             consume_time_span_set: (0..config.write_queue_nums).map(span).collect(),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `QUERY_CORRECTION_OFFSET` (308) on the leader: for each queue the lowest offset of the groups that consume the topic,
@@ -148,10 +146,9 @@ impl Admin {
                 *known = i64::MAX;
             }
         }
-        let body = QueryCorrectionOffsetBody {
+        json_response(&QueryCorrectionOffsetBody {
             correction_offsets: lowest,
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// A group's offsets in the queues of a topic, with the saved ones that are not applied yet.
@@ -200,13 +197,9 @@ impl Admin {
         if !listed.is_empty() {
             return listed;
         }
-        let mut topics: BTreeSet<String> = match header
-            .topic
-            .as_deref()
-            .filter(|topic| !topic.trim().is_empty())
-        {
-            Some(topic) => BTreeSet::from([topic.to_owned()]),
-            None => self.offsets.topics_of(&header.consumer_group),
+        let mut topics = match &header.topic {
+            Some(topic) if !topic.trim().is_empty() => BTreeSet::from([topic.clone()]),
+            _ => self.offsets.topics_of(&header.consumer_group),
         };
         let registry = self.clients.registry();
         topics.retain(|topic| !registry.has_dropped(&header.consumer_group, topic));

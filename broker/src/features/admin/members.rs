@@ -5,20 +5,21 @@ use raftmq_proto::body::{GroupMember, GroupMembers, LeaderTransferred};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{RaftChangeMembersRequestHeader, RaftTransferLeaderRequestHeader};
 use raftmq_raft::{MemberChange, MemberError, MemberRole, MemberStatus, Peer};
+use tokio::time::timeout;
 
 use super::Admin;
-use crate::base::request::{Outcome, Refusal, header};
+use crate::base::request::{Outcome, Refusal, header, json_response};
+use crate::features::messaging::offsets::SAVE_WITHIN;
 
 impl Admin {
     /// Answers `RAFT_MEMBER_STATUS` (41001).
     pub(crate) async fn member_status(&self) -> Outcome {
         let members = self.cx.group.member_status().await;
-        let body = GroupMembers {
+        json_response(&GroupMembers {
             broker_name: self.cx.names.broker.clone(),
             told_by: self.cx.group.self_id(),
             members: members.into_iter().map(body_of).collect(),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `RAFT_CHANGE_MEMBERS` (41003).
@@ -34,7 +35,7 @@ impl Admin {
         match self.cx.group.change_members(change).await {
             Ok(()) => self.member_status().await,
             Err(error @ MemberError::NotLeader(_)) => Err(Refusal::not_leader(error.to_string())),
-            Err(error) => Err(Refusal::error(error.to_string())),
+            Err(error) => Err(Refusal::error(error)),
         }
     }
 
@@ -45,26 +46,15 @@ impl Admin {
         let from = self.cx.group.self_id();
         // Consumer offsets that are only in this member's memory are saved first: the next leader
         // does not know them.
-        drop(
-            tokio::time::timeout(
-                crate::features::messaging::offsets::SAVE_WITHIN,
-                self.offsets.save_all(),
-            )
-            .await,
-        );
-        let to = self
-            .cx
-            .group
-            .transfer_leader(to)
-            .await
-            .map_err(|error| Refusal::error(error.to_string()))?;
+        drop(timeout(SAVE_WITHIN, self.offsets.save_all()).await);
+        let transferred = self.cx.group.transfer_leader(to).await;
+        let to = transferred.map_err(Refusal::error)?;
         tracing::info!(to, "leadership transferred on request");
-        let done = LeaderTransferred {
+        json_response(&LeaderTransferred {
             broker_name: self.cx.names.broker.clone(),
             from,
             to,
-        };
-        Ok(RemotingCommand::success().with_body(done.to_json()))
+        })
     }
 }
 
@@ -74,10 +64,7 @@ fn change_of(request: &RemotingCommand) -> Result<MemberChange, Refusal> {
     let missing = |what| Refusal::invalid(format!("{} needs {what}", header.change));
     let address = || header.address.clone().ok_or_else(|| missing("address"));
     Ok(match header.change.as_str() {
-        "add" => {
-            let address = address()?;
-            MemberChange::Add { id, address }
-        }
+        "add" => address().map(|address| MemberChange::Add { id, address })?,
         "promote" => MemberChange::Promote { id },
         "remove" => MemberChange::Remove { id },
         "replace" => {
@@ -85,10 +72,7 @@ fn change_of(request: &RemotingCommand) -> Result<MemberChange, Refusal> {
             let by = member_id(by)?;
             MemberChange::Replace { id, by }
         }
-        "move" => {
-            let address = address()?;
-            MemberChange::Move { id, address }
-        }
+        "move" => address().map(|address| MemberChange::Move { id, address })?,
         other => {
             return Err(Refusal::invalid(format!(
                 "change '{other}' is not allowed: add, promote, remove, replace or move"

@@ -42,14 +42,10 @@ impl Admin {
             .map(|record| self.stored_here(record))
             .collect();
         if records.is_empty() {
-            let mut answer = RemotingCommand::failure(
-                response::QUERY_NOT_FOUND,
-                remark
-                    .as_deref()
-                    .unwrap_or("can not find message, maybe time range not correct"),
-            );
-            answer = answer.with_header(&QueryMessageResponseHeader::default());
-            return Ok(answer);
+            let not_found = "can not find message, maybe time range not correct";
+            let remark = remark.as_deref().unwrap_or(not_found);
+            let answer = RemotingCommand::failure(response::QUERY_NOT_FOUND, remark);
+            return Ok(answer.with_header(&QueryMessageResponseHeader::default()));
         }
         Ok(RemotingCommand::response(response::SUCCESS, remark)
             .with_header(&found)
@@ -82,7 +78,7 @@ impl Admin {
             bytes_max,
             is_oldest_first: unique && header.begin_timestamp > 0,
         };
-        Box::pin(self.pulls.cx.history.query(&query)).await
+        Box::pin(self.cx.history.query(&query)).await
     }
 
     /// A record whose store host is the address that nameservers give for the leader. Tools take a message with another store
@@ -94,7 +90,10 @@ impl Admin {
     /// Answers `VIEW_MESSAGE_BY_ID` (33). An ID is an address and a position. The client has
     /// connected to that address, so with it as the store host the message has the ID asked for.
     pub(crate) fn view_message(&self, pending: &PendingRequest) -> Outcome {
-        let record = self.record(pending)?.map_err(|offset| {
+        let offset = pending.header::<ViewMessageRequestHeader>()?.offset;
+        let position = u64::try_from(offset).ok();
+        let record = position.and_then(|position| self.cx.history.view(position));
+        let record = record.ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))
         })?;
         let record = match (pending.is_forwarded(), pending.via_endpoint) {
@@ -103,14 +102,6 @@ impl Admin {
             (false, false) => with_store_host(record, self.cx.addresses.own()),
         };
         Ok(RemotingCommand::success().with_body(record))
-    }
-
-    /// The record asked for, or its physical offset when there is none.
-    fn record(&self, pending: &PendingRequest) -> Result<Result<Bytes, i64>, Refusal> {
-        let header: ViewMessageRequestHeader = pending.header()?;
-        let offset = u64::try_from(header.offset).ok();
-        let record = offset.and_then(|offset| self.pulls.cx.history.view(offset));
-        Ok(record.ok_or(header.offset))
     }
 }
 

@@ -19,7 +19,7 @@ use raftmq_store::{QueueBounds, State};
 use super::Admin;
 use crate::base::access::{Action, Resource};
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, json_response};
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::peers::{self, Peers};
 use crate::features::cluster::system::is_system_topic;
@@ -84,7 +84,7 @@ impl Admin {
             }
         }
         if peers::wants_consumer_ids(request) {
-            return Ok(RemotingCommand::success().with_body(body.to_json()));
+            return json_response(&body);
         }
         // A gRPC consumer connects to only one member.
         for other in Peers(&self.cx.group).consumer_ids().await {

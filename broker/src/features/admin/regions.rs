@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::region::{
     ADDRESSES_FIELD, GroupRegions, MemberRegion, REGION_FIELD, Switchover, WAIT_FIELD,
@@ -13,8 +12,7 @@ use raftmq_raft::{ProposeError, RegionMember, SwitchError};
 use tokio::time::timeout;
 
 use super::Admin;
-use crate::base::request::{Outcome, Refusal};
-use crate::features::cluster::metadata_writer::refusal_of;
+use crate::base::request::{Outcome, Refusal, json_response};
 use crate::features::cluster::peers::Peers;
 
 const ORDERED_WITHIN: Duration = Duration::from_millis(2500);
@@ -41,7 +39,7 @@ impl Admin {
             }
         };
         let switchover = |(region, progress)| Switchover { region, progress };
-        let body = GroupRegions {
+        json_response(&GroupRegions {
             broker_name: self.cx.names.broker.clone(),
             generation: status.generation,
             members: join_all(status.members.into_iter().map(member)).await,
@@ -49,8 +47,7 @@ impl Admin {
             lag_max_ms: status.lag_max.map(ms),
             is_lag_limited: status.is_lag_limited,
             is_raft_secured: status.is_secured,
-        };
-        Ok(RemotingCommand::success().with_body(to_json(&body)))
+        })
     }
 
     /// Handles `RAFT_SWITCH_REGION` (41019). The leader carries the order out in the background.
@@ -70,15 +67,13 @@ impl Admin {
             }
         };
         self.settings.require_protected_configs().await?;
-        let ordered = self
-            .cx
-            .group
-            .switch_region(region, Duration::from_secs(seconds));
+        let wait = Duration::from_secs(seconds);
+        let ordered = self.cx.group.switch_region(region, wait);
         match timeout(ORDERED_WITHIN, ordered).await {
             Ok(Ok(())) => self.region_status(request).await,
-            Ok(Err(SwitchError::Propose(error))) => Err(refusal_of(&error)),
-            Ok(Err(error)) => Err(Refusal::invalid(error.to_string())),
-            Err(_elapsed) => Err(refusal_of(&ProposeError::Unknown)),
+            Ok(Err(SwitchError::Propose(error))) => Err(error.into()),
+            Ok(Err(error)) => Err(Refusal::invalid(error)),
+            Err(_elapsed) => Err(ProposeError::Unknown.into()),
         }
     }
 }

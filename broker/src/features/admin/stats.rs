@@ -2,11 +2,10 @@
 //! `BrokerStatsManager`.
 
 use raftmq_proto::body::{BrokerStatsData, BrokerStatsItem};
-use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ViewBrokerStatsDataRequestHeader;
 
 use super::{Admin, wire};
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, PendingRequest, Refusal, json_response};
 use crate::base::time::now_ms;
 use crate::features::cluster::stats::Key;
 use crate::features::cluster::stats::spans::{Count, Span};
@@ -37,12 +36,11 @@ impl Admin {
                 avgpt: sum as f64 / count.calls.max(1) as f64,
             }
         };
-        let data = BrokerStatsData {
+        json_response(&BrokerStatsData {
             stats_minute: item(Span::Minute),
             stats_hour: item(Span::Hour),
             stats_day: item(Span::Day),
-        };
-        Ok(RemotingCommand::success().with_body(data.to_json()))
+        })
     }
 
     /// Finds the counter and the figure for a statistic of RocketMQ. The error says what does not exist.

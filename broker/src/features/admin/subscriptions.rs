@@ -13,7 +13,7 @@ use raftmq_proto::message::name;
 use raftmq_store::State;
 
 use super::Admin;
-use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header, json_response};
 use crate::features::cluster::metadata_writer::{Change, FORBIDDEN, ban_key, is_forbidden};
 
 /// The bit that marks a forbidden topic in the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201). RocketMQ:
@@ -25,11 +25,10 @@ impl Admin {
     pub(crate) fn topics_of_group(&self, pending: &PendingRequest) -> Outcome {
         let header: QueryTopicsByConsumerRequestHeader = pending.header()?;
         let topics = self.offsets.topics_of(&header.group);
-        let body = TopicList {
+        json_response(&TopicList {
             topic_list: topics.into_iter().collect(),
             broker_addr: Some(self.cx.addresses.leader().to_string()),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `QUERY_SUBSCRIPTION_BY_CONSUMER` (345).
@@ -38,12 +37,11 @@ impl Admin {
         let topic = header.topic.unwrap_or_default();
         let registry = self.clients.registry();
         let group = registry.consumer_group(&header.group);
-        let body = QuerySubscriptionResponseBody {
+        json_response(&QuerySubscriptionResponseBody {
             subscription_data: group.and_then(|group| group.subscription(&topic).cloned()),
             group: Some(header.group),
             topic: Some(topic),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `UPDATE_AND_GET_GROUP_FORBIDDEN` (353).
@@ -53,8 +51,8 @@ impl Admin {
         if let Some(readable) = header.readable
             && readable == is_forbidden(self.cx.state(), &group, &topic)
         {
-            name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
-            name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
+            name::check_group(&group).map_err(Refusal::invalid)?;
+            name::check_topic(&topic).map_err(Refusal::invalid)?;
             let op = FORBIDDEN.write(&ban_key(&group, &topic), (!readable).then_some(&()));
             self.cx.metadata.apply(vec![Change::Do(op)]).await?;
             tracing::info!(
@@ -65,12 +63,11 @@ impl Admin {
             );
         }
         let readable = !is_forbidden(self.cx.state(), &group, &topic);
-        let body = GroupForbidden {
+        json_response(&GroupForbidden {
             group,
             topic,
             readable: Some(readable),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 }
 

@@ -25,8 +25,9 @@ use raftmq_scaling::retire;
 use super::{Admin, wire};
 use crate::base::access::{Action, Resource};
 use crate::base::limits::check_length;
+use crate::base::names::is_of_type;
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header, json_response};
 use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{self, Change, tombstones};
 use crate::features::cluster::system;
@@ -70,11 +71,9 @@ impl Admin {
     pub(crate) async fn update_topic(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let header: CreateTopicRequestHeader = header(request)?;
         let changes = header.attributes.as_deref().unwrap_or_default();
+        let changes = changes.split(',').flat_map(explicit);
         let config = TopicConfig {
-            attributes: changed_attributes(
-                self.attributes(&header.topic),
-                changes.split(',').flat_map(explicit),
-            )?,
+            attributes: changed_attributes(self.attributes(&header.topic), changes)?,
             order: header.order,
             perm: header.perm,
             read_queue_nums: header.read_queue_nums,
@@ -111,7 +110,7 @@ impl Admin {
     ) -> Result<(), Refusal> {
         let (old, guard) = (self.cx.state().topic(&new.topic_name), &self.clients.guard);
         let archive = raftmq_archive::rows::settings(self.cx.state());
-        let archive = archive.map_err(|error| Refusal::error(error.to_string()))?;
+        let archive = archive.map_err(Refusal::error)?;
         let kept = |it: &TopicConfig| match &archive {
             Some(archive) => archive.retention(it),
             None => retention::of(it).unwrap_or(Duration::MAX),
@@ -161,15 +160,15 @@ impl Admin {
             }
             // A client that gets this answer may ask a nameserver next, and expects to find the
             // change there.
-            let changed = self.cx.state().topic_version().counter;
-            self.cx.registered.wait_until_known(changed).await;
+            self.cx.await_routes().await;
         }
         Ok(RemotingCommand::success())
     }
 
     pub(super) fn check_topic(&self, config: &TopicConfig) -> Result<(), Refusal> {
         let topic = &config.topic_name;
-        self.check_topic_name(topic)?;
+        name::check_topic(topic).map_err(Refusal::invalid)?;
+        self.check_unprotected(topic)?;
         for (what, queues) in [
             ("readQueueNums", config.read_queue_nums),
             ("writeQueueNums", config.write_queue_nums),
@@ -186,11 +185,7 @@ impl Admin {
                 config.perm
             )));
         }
-        let mixed = config
-            .attributes
-            .get("message.type")
-            .is_some_and(|kind| kind == "MIXED");
-        if mixed && !self.cx.config.topics.get().mixed_message_type {
+        if is_of_type(config, "MIXED") && !self.cx.config.topics.get().mixed_message_type {
             return Err(Refusal::invalid(
                 "MIXED message type is not supported: enableMixedMessageType = false",
             ));
@@ -261,18 +256,6 @@ impl Admin {
         Err(Refusal::invalid(text))
     }
 
-    fn check_topic_name(&self, topic: &str) -> Result<(), Refusal> {
-        name::check_topic(topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-        if self.cx.config.topics.get().protect_system_topics
-            && system::is_system_topic(&self.cx.names, topic)
-        {
-            return Err(Refusal::invalid(format!(
-                "The topic[{topic}] is conflict with system topic."
-            )));
-        }
-        Ok(())
-    }
-
     /// Answers `GET_ALL_TOPIC_CONFIG` (21).
     pub(crate) fn all_topics(&self) -> Outcome {
         let state = self.cx.state();
@@ -290,9 +273,7 @@ impl Admin {
         let header = GetAllTopicConfigResponseHeader {
             total_topic_num: total,
         };
-        Ok(RemotingCommand::success()
-            .with_header(&header)
-            .with_body(body.to_json()))
+        Ok(json_response(&body)?.with_header(&header))
     }
 
     /// Answers `GET_TOPIC_CONFIG` (351).
@@ -312,11 +293,10 @@ impl Admin {
                 None => Err(missing),
             };
         };
-        let body = TopicConfigAndQueueMapping {
+        json_response(&TopicConfigAndQueueMapping {
             topic_config: TopicConfig::clone(&topic),
             mapping_detail: None,
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `GET_TOPIC_STATS_INFO` (202).
@@ -341,23 +321,18 @@ impl Admin {
             };
             (queue, offset)
         };
-        let body = TopicStatsTable {
+        json_response(&TopicStatsTable {
             offset_table: (0..queues).map(row).collect(),
             topic_put_tps: self.cx.stats.topic_put_tps(&header.topic),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Answers `GET_SYSTEM_TOPIC_LIST_FROM_BROKER` (305).
     pub(crate) fn system_topics(&self) -> Outcome {
-        let topic_list = system::topic_names(&self.cx.names);
-        Ok(RemotingCommand::success().with_body(
-            TopicList {
-                broker_addr: None,
-                topic_list,
-            }
-            .to_json(),
-        ))
+        json_response(&TopicList {
+            broker_addr: None,
+            topic_list: system::topic_names(&self.cx.names),
+        })
     }
 }
 
@@ -375,12 +350,8 @@ fn listed_changes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item =
 
 /// A change that an operator has written, with what it implies: only that enforces a retention time.
 fn explicit(change: &str) -> Vec<String> {
-    let implied = match change
-        .trim()
-        .split('=')
-        .next()
-        .and_then(|it| it.trim_end().strip_suffix(RESERVE_TIME))
-    {
+    let key = change.trim().split('=').next().unwrap_or_default();
+    let implied = match key.trim_end().strip_suffix(RESERVE_TIME) {
         Some("+") => Some(format!("+{ENFORCED}=true")),
         Some("-") => Some(format!("-{ENFORCED}")),
         _ => None,

@@ -50,7 +50,7 @@ impl Clients {
     /// Responds to another member with this member's clients.
     pub(crate) fn report_census(&self) -> Outcome {
         let body = serde_json::to_vec(&self.own_registrations());
-        let body = body.map_err(|error| Refusal::error(error.to_string()))?;
+        let body = body.map_err(Refusal::error)?;
         Ok(RemotingCommand::success().with_body(body))
     }
 

@@ -38,7 +38,7 @@ use crate::base::access::{Action, Resource};
 use crate::base::groups::auto_created;
 use crate::base::limits;
 use crate::base::names::is_of_type;
-use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header, json_response};
 use crate::features::cluster::context::Context;
 use crate::features::cluster::metadata_writer::{Change, tombstones};
 use crate::features::cluster::peers::Peers;
@@ -341,7 +341,7 @@ impl Clients {
                 header.consumer_group
             )));
         }
-        Ok(RemotingCommand::success().with_body(ConsumerListBody { consumer_id_list }.to_json()))
+        json_response(&ConsumerListBody { consumer_id_list })
     }
 
     /// The sorted client IDs among which a group divides its queues.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_archive::{Reader, Storage, Threads};
+use raftmq_proto::body::TopicConfig;
 use raftmq_raft::{Group, Role};
 use raftmq_remoting::Client;
 use raftmq_store::State;
@@ -16,7 +17,9 @@ use super::servers::Servers;
 use super::stats::Stats;
 use crate::base::memory;
 use crate::base::names::Names;
+use crate::base::request::Refusal;
 use crate::base::runtime::Runtime;
+use crate::config::running::LiveSettings;
 use crate::config::{Config, NodeConfig};
 use crate::queues::History;
 
@@ -77,6 +80,23 @@ impl Context {
     /// The applied state.
     pub(crate) fn state(&self) -> &Arc<State> {
         &self.group.store().state
+    }
+
+    /// A topic's settings, or the rejection of a request for a topic that does not exist.
+    pub(crate) fn existing_topic(&self, topic: &str) -> Result<Arc<TopicConfig>, Refusal> {
+        let config = self.state().topic(topic);
+        config.ok_or_else(|| Refusal::no_topic(topic))
+    }
+
+    /// Waits briefly until the nameservers know the topics as they are applied now.
+    pub(crate) async fn await_routes(&self) {
+        let version = self.state().topic_version();
+        self.registered.wait_until_known(version.counter).await;
+    }
+
+    /// The owner of the settings that may change at run time.
+    pub(crate) fn settings(&self) -> &Arc<LiveSettings> {
+        self.config.topics.owner()
     }
 
     /// Other servers of this cluster.

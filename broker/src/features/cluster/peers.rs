@@ -108,12 +108,8 @@ impl Peers<'_> {
     /// The first of [`consumers`](Self::consumers) to arrive.
     pub(crate) async fn any_consumers(self, group: &str) -> Option<ConsumerConnection> {
         let request = consumers_request(group);
-        consumers_in(
-            &self
-                .0
-                .ask_any_reachable(&request, PROMPT, succeeded)
-                .await?,
-        )
+        let response = self.0.ask_any_reachable(&request, PROMPT, succeeded);
+        consumers_in(&response.await?)
     }
 
     /// Each member's consumers, for all consumer groups.
@@ -159,10 +155,8 @@ impl Peers<'_> {
         within: Duration,
         is_from_consumer: fn(&RemotingCommand) -> bool,
     ) -> Option<RemotingCommand> {
-        let (relayed, within) = (
-            request.clone().with_field(RELAYED_FIELD, "true"),
-            within + PROMPT,
-        );
+        let relayed = request.clone().with_field(RELAYED_FIELD, "true");
+        let within = within + PROMPT;
         let response = self.0.ask_any_reachable(&relayed, within, is_from_consumer);
         response.await
     }

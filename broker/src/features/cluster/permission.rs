@@ -9,18 +9,15 @@ use raftmq_raft::Group;
 
 use crate::base::request::Refusal;
 use crate::features::cluster::lifecycle;
-use crate::features::cluster::metadata_writer::{propose_in_term, put_topic, refusal_of};
+use crate::features::cluster::metadata_writer::{propose_in_term, put_topic};
 
 pub(crate) const KEY: &str = "brokerPermission";
 
 /// The permission in force, given the one in this member's config file.
 pub(crate) fn effective(group: &Group, configured: i32) -> i32 {
-    let row = group
-        .store()
-        .state
-        .row(table::GROUP, table::BROKER_PERMISSION);
-    let mask = lifecycle::retirement(&group.store().state).map_or(!0, |_| perm::READ);
-    mask & match row {
+    let state = &group.store().state;
+    let mask = lifecycle::retirement(state).map_or(!0, |_| perm::READ);
+    mask & match state.row(table::GROUP, table::BROKER_PERMISSION) {
         Ok(row) => row
             .and_then(|row| row.first().copied())
             .map_or(configured, i32::from),
@@ -53,6 +50,5 @@ pub(crate) async fn replicate(
     };
     // Rewriting a topic raises the data version, without which nameservers keep the old routes.
     let ops = vec![Op::Step(step), put_topic(&topic)];
-    let applied = propose_in_term(group, role.term, ops).await;
-    applied.map_err(|error| refusal_of(&error))
+    Ok(propose_in_term(group, role.term, ops).await?)
 }

@@ -85,20 +85,14 @@ impl<'a> Servers<'a> {
         self,
         request: RemotingCommand,
     ) -> Result<Vec<(&'a str, RemotingCommand)>, Failure> {
-        let Servers {
-            client,
-            addresses,
-            within,
-            is_final,
-        } = self;
+        let (client, addresses, within) = (self.client, self.addresses, self.within);
         let outcomes = match addresses.first() {
             Some(first) if addresses.len() == 1 || sim::world().is_some() => {
                 vec![(0, invoke(client, first, request, within).await)]
             }
             _ => {
-                client
-                    .invoke_any(addresses, &request, within, is_final)
-                    .await
+                let asked = client.invoke_any(addresses, &request, within, self.is_final);
+                asked.await
             }
         };
         let (mut responses, mut cause) = (Vec::new(), format!("no response from {addresses:?}"));

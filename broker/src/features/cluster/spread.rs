@@ -90,11 +90,8 @@ impl TopicPropagation {
     /// What the nameservers say about a topic in the other broker groups; `None` if none responds.
     async fn listing(&self, topic: &str) -> Option<Listing> {
         let nameservers = self.cx.registered.nameservers();
-        let mut listing = self
-            .cx
-            .servers(&nameservers, CHECK_WITHIN)
-            .listing(topic)
-            .await?;
+        let nameservers = self.cx.servers(&nameservers, CHECK_WITHIN);
+        let mut listing = nameservers.listing(topic).await?;
         listing.absent.remove(&self.cx.names.broker);
         Some(listing)
     }

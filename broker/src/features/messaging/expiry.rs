@@ -20,7 +20,7 @@ use raftmq_store::Store;
 use crate::base::names::listed;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
-use crate::base::time::next_tick;
+use crate::base::time::{millis, next_tick};
 use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{Change, require_level};
@@ -130,7 +130,7 @@ impl Expiry {
     }
 
     async fn expire(&self, config: Arc<TopicConfig>, time: Duration) {
-        let age_ms = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let age_ms = millis(time);
         let before_ms = self.cx.now_ms().saturating_sub(age_ms);
         let removed = self.remove(self.term(), Arc::clone(&config), Some(before_ms), None);
         match removed.await {

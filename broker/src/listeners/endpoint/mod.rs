@@ -83,7 +83,7 @@ impl Endpoint {
             held: Mutex::new(None),
             shared: AtomicBool::new(false),
         });
-        tell_closed(&keeper.tell);
+        keeper.tell.send_replace(Access::Closed);
         let [run, give, hold] = [0, 1, 2].map(|_| Arc::clone(&keeper));
         let tasks = [
             spawn(async move { run.run().await }),
@@ -168,7 +168,7 @@ impl Keeper {
             if !self.stands_in() && self.stop_serving(self.notice()) {
                 tracing::info!(term, port = self.port(), "leader endpoint closed");
             }
-            tell_closed(&self.tell);
+            self.tell.send_replace(Access::Closed);
         }
     }
 
@@ -418,8 +418,4 @@ impl Keeper {
 
 fn leads_in(role: &Role, term: u64) -> bool {
     role.serving && role.term == term
-}
-
-fn tell_closed(tell: &watch::Sender<Access>) {
-    tell.send_replace(Access::Closed);
 }

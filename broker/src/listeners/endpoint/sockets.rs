@@ -35,10 +35,7 @@ pub(crate) fn name(group: &str, port: u16, member: u64) -> String {
 /// When the name is taken.
 pub(crate) fn give_at(name: &str) -> io::Result<UnixListener> {
     let socket = unix_socket()?;
-    bind(
-        &socket,
-        &SocketAddrUnix::new_abstract_name(name.as_bytes())?,
-    )?;
+    bind(&socket, &address_of(name)?)?;
     listen(&socket, ASKING_MAX)?;
     Ok(UnixListener::from(socket))
 }
@@ -71,10 +68,7 @@ pub(crate) fn give(asking: impl AsFd, sockets: &[TcpListener]) -> io::Result<()>
 pub(crate) fn ask(name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpListener>> {
     let socket = unix_socket()?;
     // The socket is nonblocking: connecting to a frozen member whose queue is full fails instead of waiting.
-    connect(
-        &socket,
-        &SocketAddrUnix::new_abstract_name(name.as_bytes())?,
-    )?;
+    connect(&socket, &address_of(name)?)?;
     require_same_user(&socket)?;
     rustix::io::ioctl_fionbio(&socket, false)?;
     sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(ANSWER_WITHIN))?;
@@ -104,6 +98,10 @@ pub(crate) fn ask(name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpLis
         }
     }
     Ok(sockets)
+}
+
+fn address_of(name: &str) -> io::Result<SocketAddrUnix> {
+    Ok(SocketAddrUnix::new_abstract_name(name.as_bytes())?)
 }
 
 fn unix_socket() -> io::Result<OwnedFd> {

@@ -17,7 +17,7 @@ use raftmq_scaling::{Query, Status};
 use tokio::time::{Instant, sleep};
 
 use super::neighbors::Directory;
-use super::{Scaling, encode, failed, parse};
+use super::{Scaling, encode, parse};
 use crate::base::request::Refusal;
 use crate::features::cluster::metadata_writer::{Change, tombstones};
 
@@ -39,10 +39,8 @@ impl Scaling {
         let (mut version, mut known, mut retry) = (None, BTreeSet::new(), RETRY_MIN);
         loop {
             let began = Instant::now();
-            let current = Some((
-                self.cx.state().topic_version(),
-                self.cx.state().group_version(),
-            ));
+            let state = self.cx.state();
+            let current = Some((state.topic_version(), state.group_version()));
             if version != current {
                 let topics = self.cx.state().topics();
                 let names = topics.iter().map(|it| it.topic_name.clone());
@@ -140,7 +138,7 @@ impl Scaling {
         let request = RemotingCommand::request(GET_SUBSCRIPTIONGROUP_CONFIG);
         let request = request.with_field("group", group);
         let body = self.call(directory, neighbor, &request).await?;
-        let config = SubscriptionGroupConfig::from_json(&body).map_err(failed)?;
+        let config = SubscriptionGroupConfig::from_json(&body).map_err(Refusal::error)?;
         let missing = Change::MissingGroup(config);
         self.cx.metadata.apply(vec![missing]).await
     }

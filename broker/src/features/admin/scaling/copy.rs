@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures::future::try_join_all;
 use raftmq_proto::code::request::{RAFT_EXPORT_USERS, RAFT_INVENTORY};
 use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::signature::Secret;
-use raftmq_proto::table;
+use raftmq_proto::table::{FEATURE_LEVEL_POP, FEATURE_LEVEL_QUOTAS, POP_MODES, QUOTAS};
 use raftmq_remoting::log_limited;
 use raftmq_scaling::inventory::{
     AFTER_FIELD, DRY_RUN_FIELD, Difference, FROM_FIELD, Inventory, Item, PAGES_MAX, SKIP_FIELD,
@@ -23,8 +24,8 @@ use raftmq_scaling::{Topic, split_list};
 use tokio::time::sleep;
 
 use super::neighbors::Directory;
-use super::{Scaling, field, json, parse, users};
-use crate::base::request::{Outcome, Refusal};
+use super::{Scaling, json, parse, users};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::features::cluster::lifecycle::set_joining;
 use crate::features::cluster::metadata_writer::{
     Change, FORBIDDEN, put_group, put_topic, require_level,
@@ -61,11 +62,9 @@ impl Scaling {
     async fn try_join(self: &Arc<Self>) -> Result<(), Refusal> {
         let term = self.term()?;
         if let Some(from) = &self.cx.config.copy_from {
-            let (copied, left): (Vec<_>, Vec<_>) = self
-                .copy(from, &self.cx.config.copy_skip, false)
-                .await?
-                .into_iter()
-                .partition(|it| it.state.is_copied());
+            let all = self.copy(from, &self.cx.config.copy_skip, false).await?;
+            let (copied, left): (Vec<_>, Vec<_>) =
+                all.into_iter().partition(|it| it.state.is_copied());
             for Difference { item, state } in left.iter().filter(|it| it.state != State::Extra) {
                 tracing::warn!(item, "{}", state.describe());
             }
@@ -76,17 +75,9 @@ impl Scaling {
 
     pub(crate) async fn sync(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let is_dry = request.ext_fields.get(DRY_RUN_FIELD).is_some();
-        let differences = self
-            .copy(
-                field(request, FROM_FIELD),
-                field(request, SKIP_FIELD),
-                is_dry,
-            )
-            .await?;
-        self.cx
-            .registered
-            .wait_until_known(self.cx.state().topic_version().counter)
-            .await;
+        let (from, skip) = (field(request, FROM_FIELD), field(request, SKIP_FIELD));
+        let differences = self.copy(from, skip, is_dry).await?;
+        self.cx.await_routes().await;
         json(&differences)
     }
 
@@ -98,9 +89,7 @@ impl Scaling {
     ) -> Result<Inventory, Refusal> {
         let (mut all, mut after) = (Inventory::default(), String::new());
         for _ in 0..PAGES_MAX {
-            let challenge = base64::engine::general_purpose::STANDARD
-                .encode(users::random()?)
-                .into_bytes();
+            let challenge = STANDARD.encode(users::random()?).into_bytes();
             let request = RemotingCommand::request(code)
                 .with_field(AFTER_FIELD, after)
                 .with_body(challenge.clone());
@@ -126,10 +115,8 @@ impl Scaling {
         skip: &str,
         is_dry: bool,
     ) -> Result<Vec<Difference>, Refusal> {
-        let _one_at_a_time = self
-            .copying
-            .try_lock()
-            .map_err(|_held| Refusal::busy("a copy is in progress"))?;
+        let held = |_held| Refusal::busy("a copy is in progress");
+        let _one_at_a_time = self.copying.try_lock().map_err(held)?;
         let directory = self.directory().await?;
         self.check_complete(&directory).await?;
         if from == ANY && directory.is_empty() {
@@ -153,10 +140,8 @@ impl Scaling {
         };
         let users = self.fetch(&directory, from, RAFT_EXPORT_USERS).await?;
         let of_users = self.users().await?.differences(&users, &[], &[]);
-        let (others, skip) = (
-            Vec::from_iter(all.values()),
-            Vec::from_iter(split_list(skip)),
-        );
+        let others = Vec::from_iter(all.values());
+        let skip = Vec::from_iter(split_list(skip));
         let rest = self.inventory().await?.differences(source, &others, &skip);
         if !is_dry {
             for (key, item) in copied(&users, &of_users) {
@@ -167,10 +152,8 @@ impl Scaling {
             }
             // Keys are sorted, so topics come after their consumer groups, quotas and read bans.
             for items in copied(source, &rest).chunks(AT_ONCE) {
-                try_join_all(Vec::from_iter(
-                    items.iter().map(|(key, item)| self.put(key, item)),
-                ))
-                .await?;
+                let puts = Vec::from_iter(items.iter().map(|(key, item)| self.put(key, item)));
+                try_join_all(puts).await?;
             }
         }
         Ok([of_users, rest].concat())
@@ -179,28 +162,18 @@ impl Scaling {
     async fn put(&self, key: &str, item: &Item) -> Result<(), Refusal> {
         let row = |table, key: Vec<u8>, value: &str, level| {
             require_level(self.cx.state(), level, "this copy")?;
-            Ok::<_, Refusal>(Op::Step(Step {
-                records: 0,
-                writes: vec![Write::put(table, key, value)],
-            }))
+            let writes = vec![Write::put(table, key, value)];
+            Ok::<_, Refusal>(Op::Step(Step { records: 0, writes }))
         };
         let op = match (item, key.split_once(':').unwrap_or_default()) {
             (Item::Topic(topic), _) => return self.put_topic(topic).await,
             (Item::Group(group), _) => put_group(group),
-            (Item::Row(rates), ("Quota", subject)) => row(
-                table::QUOTAS,
-                subject.into(),
-                rates,
-                table::FEATURE_LEVEL_QUOTAS,
-            )?,
+            (Item::Row(rates), ("Quota", subject)) => {
+                row(QUOTAS, subject.into(), rates, FEATURE_LEVEL_QUOTAS)?
+            }
             (Item::Row(mode), ("Mode", names)) => {
                 let (topic, group) = names.split_once('@').unwrap_or_default();
-                row(
-                    table::POP_MODES,
-                    mode_key(group, topic),
-                    mode,
-                    table::FEATURE_LEVEL_POP,
-                )?
+                row(POP_MODES, mode_key(group, topic), mode, FEATURE_LEVEL_POP)?
             }
             (_, ("ReadBan", key)) => FORBIDDEN.put(key, &()),
             _ => {
@@ -212,17 +185,8 @@ impl Scaling {
         self.cx.metadata.apply(vec![Change::Do(op)]).await
     }
 
-    async fn put_topic(
-        &self,
-        Topic {
-            config,
-            consumers,
-            is_broadcast,
-            opening,
-            ..
-        }: &Topic,
-    ) -> Result<(), Refusal> {
-        let name = &config.topic_name;
+    async fn put_topic(&self, topic: &Topic) -> Result<(), Refusal> {
+        let (config, name) = (&topic.config, &topic.config.topic_name);
         let named = |it: Refusal| Refusal {
             remark: format!("topic {name}: {}", it.remark),
             ..it
@@ -234,14 +198,13 @@ impl Scaling {
                 vec![Change::IfUnchanged(own, op)]
             }
             None => {
-                let mut config = opening
-                    .and_then(|it| it.end(config))
-                    .unwrap_or_else(|| config.clone());
-                let offsets = zero_offsets(name, consumers.iter(), 0..config.read_queue_nums);
-                let held = (*is_broadcast || opening.is_some())
+                let opened = topic.opening.and_then(|it| it.end(config));
+                let mut config = opened.unwrap_or_else(|| config.clone());
+                let offsets = zero_offsets(name, topic.consumers.iter(), 0..config.read_queue_nums);
+                let held = (topic.is_broadcast || topic.opening.is_some())
                     .then(|| self.admin.hold_queues(&mut config, 0));
-                let topic = [Change::MissingTopic(config), Change::Do(offsets)];
-                held.flatten().into_iter().chain(topic).collect()
+                let created = [Change::MissingTopic(config), Change::Do(offsets)];
+                held.flatten().into_iter().chain(created).collect()
             }
         };
         self.cx.metadata.apply(changes).await.map_err(named)

@@ -9,10 +9,10 @@ use raftmq_proto::table;
 use raftmq_scaling::inventory::{AFTER_FIELD, Inventory, Item};
 use raftmq_scaling::{Topic, layout};
 
-use super::{Scaling, failed, field, json};
+use super::{Scaling, json};
 use crate::base::groups::is_ordered;
 use crate::base::names::is_of_type;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::metadata_writer::FORBIDDEN;
 use crate::features::cluster::{lifecycle, permission, system};
@@ -37,12 +37,8 @@ impl Scaling {
             .iter()
             .filter(|it| !holders.has_committed(it, name));
         let wants_order = |group: &String| {
-            self.sends.lookup.holds_locks(group)
-                || self
-                    .cx
-                    .state()
-                    .group(group)
-                    .is_some_and(|it| is_ordered(&it, &config))
+            let known = self.cx.state().group(group);
+            self.sends.lookup.holds_locks(group) || known.is_some_and(|it| is_ordered(&it, &config))
         };
         Some(Topic {
             is_ordered: config.order
@@ -66,9 +62,8 @@ impl Scaling {
     /// Without the users.
     pub(super) async fn inventory(self: &Arc<Self>) -> Result<Inventory, Refusal> {
         let this = Arc::clone(self);
-        spawn_blocking(move || this.read_inventory())
-            .await
-            .map_err(failed)?
+        let read = spawn_blocking(move || this.read_inventory());
+        read.await.map_err(Refusal::error)?
     }
 
     fn read_inventory(&self) -> Result<Inventory, Refusal> {
@@ -90,28 +85,18 @@ impl Scaling {
                 add("Topic", name, Item::Topic(topic.into()));
             }
         }
-        for group in self
-            .cx
-            .state()
-            .groups()
-            .iter()
-            .filter(|it| !name::is_system_group(&it.group_name))
-        {
-            add(
-                "Group",
-                &group.group_name,
-                Item::Group(Box::new((**group).clone())),
-            );
+        for group in self.cx.state().groups() {
+            if !name::is_system_group(&group.group_name) {
+                let item = Item::Group(Box::new((*group).clone()));
+                add("Group", &group.group_name, item);
+            }
         }
         for (subject, rates) in rows_with_prefix(self.cx.state(), table::QUOTAS, &[], |_| true)? {
             add("Quota", &text(&subject), Item::Row(text(&rates)));
         }
         for mode in self.pops.modes()? {
-            add(
-                "Mode",
-                &format!("{}@{}", mode.topic, mode.consumer_group),
-                Item::Row(text(&mode.to_json())),
-            );
+            let names = format!("{}@{}", mode.topic, mode.consumer_group);
+            add("Mode", &names, Item::Row(text(&mode.to_json())));
         }
         for key in FORBIDDEN.keys(self.cx.state()) {
             add("ReadBan", &key, Item::Row(String::new()));

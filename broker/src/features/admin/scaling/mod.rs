@@ -50,20 +50,15 @@ pub(crate) struct Scaling {
 }
 
 impl Scaling {
-    pub(crate) fn new(
-        cx: Arc<Context>,
-        admin: Arc<Admin>,
-        sends: Arc<SendProcessor>,
-        pops: Arc<Pops>,
-    ) -> Scaling {
+    pub(crate) fn new(admin: Arc<Admin>, sends: Arc<SendProcessor>, pops: Arc<Pops>) -> Scaling {
         Scaling {
+            cx: Arc::clone(&admin.cx),
             admin,
             sends,
             pops,
             copying: tokio::sync::Mutex::default(),
             retiring: tokio::sync::Mutex::default(),
             errors: Mutex::default(),
-            cx,
         }
     }
 
@@ -104,12 +99,8 @@ impl Scaling {
         unread.truncate(UNREAD_MAX);
         let former_consumers = self.admin.holders.former(query.topics.clone()).await?;
         let mut topics = std::collections::BTreeSet::from_iter(query.topics);
-        topics.extend(
-            lifecycle::RESIZES
-                .keys(self.cx.state())
-                .iter()
-                .map(ToString::to_string),
-        );
+        let resizing = lifecycle::RESIZES.keys(self.cx.state());
+        topics.extend(resizing.iter().map(ToString::to_string));
         let describe = |name: String| Some((name.clone(), self.topic(&name)?));
         json(&Status {
             broker_name: self.cx.names.broker.clone(),
@@ -144,19 +135,11 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
-    serde_json::to_vec(value).map_err(failed)
+    serde_json::to_vec(value).map_err(Refusal::error)
 }
 
 fn json(value: &impl Serialize) -> Outcome {
     Ok(RemotingCommand::success().with_body(encode(value)?))
-}
-
-fn failed(error: impl std::fmt::Display) -> Refusal {
-    Refusal::error(error.to_string())
-}
-
-fn field<'r>(request: &'r RemotingCommand, name: &str) -> &'r str {
-    request.ext_fields.get(name).unwrap_or_default()
 }
 
 fn unknown_action(action: &str) -> Refusal {

@@ -41,9 +41,8 @@ impl Scaling {
     ) -> Result<Bytes, Refusal> {
         let who = format!("broker group {name}");
         let absent = || Refusal::busy(format!("{who} is not registered, or does not respond"));
-        let members = self
-            .cx
-            .servers(directory.get(name).ok_or_else(absent)?, RESPOND_WITHIN);
+        let addresses = directory.get(name).ok_or_else(absent)?;
+        let members = self.cx.servers(addresses, RESPOND_WITHIN);
         let response = members.call(request.clone()).await;
         Ok(response.map_err(|it| refusal(&who, it))?.body.into_bytes())
     }
@@ -55,10 +54,8 @@ impl Scaling {
     /// The other registered broker groups of the cluster.
     pub(super) async fn directory(&self) -> Result<Directory, Refusal> {
         let nameservers = self.cx.servers(self.cx.nameservers(), RESPOND_WITHIN);
-        let info = nameservers
-            .cluster()
-            .await
-            .map_err(|it| refusal("the nameserver", it))?;
+        let info = nameservers.cluster().await;
+        let info = info.map_err(|it| refusal("the nameserver", it))?;
         let groups = info.broker_addr_table.into_iter();
         let others = groups.filter(|(name, it)| self.is_neighbor(name, &it.cluster));
         Ok(others
@@ -82,10 +79,8 @@ impl Scaling {
             outcomes.retain(Result::is_ok);
         }
         for outcome in outcomes {
-            let known = outcome
-                .map_err(|it| refusal("a nameserver", it))?
-                .unwrap_or_default()
-                .table;
+            let known = outcome.map_err(|it| refusal("a nameserver", it))?;
+            let known = known.unwrap_or_default().table;
             if let Some((name, _)) = known.iter().find(|(name, cluster)| {
                 self.is_neighbor(name, cluster) && !directory.contains_key(*name)
             }) {

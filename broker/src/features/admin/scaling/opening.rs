@@ -71,11 +71,8 @@ impl Scaling {
                 if since.elapsed() >= self.cx.config.topics.get().new_queue_wait
                     && let Err(it) = self.open(&topic, opening).await
                 {
-                    log_limited!(
-                                            warn,
-                    %topic, cause = it.remark,
-                                            "cannot make new queues writable"
-                                        );
+                    let cause = it.remark;
+                    log_limited!(warn, %topic, cause, "cannot make new queues writable");
                 }
             }
             match seen.is_empty() {

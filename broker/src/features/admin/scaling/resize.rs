@@ -23,12 +23,12 @@ use raftmq_scaling::retire::backlog;
 use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status, split_list};
 
 use super::neighbors::Directory;
-use super::{Scaling, encode, field, parse, unknown_action};
+use super::{Scaling, encode, parse, unknown_action};
 use crate::base::access::{Action, Resource};
 use crate::base::groups::is_ordered;
 use crate::base::limits::{self, Usage, check_length};
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::features::cluster::lifecycle::RESIZES;
 use crate::features::cluster::metadata_writer::{Change, put_group, put_topic, require_level};
 use crate::features::messaging::offsets::zero_offsets;
@@ -44,10 +44,8 @@ type Polled = BTreeMap<String, Result<Status, Refusal>>;
 
 impl Scaling {
     fn read(&self, topic: &str) -> Option<(Arc<TopicConfig>, Resize)> {
-        Some((
-            self.cx.state().topic(topic)?,
-            RESIZES.get(self.cx.state(), topic)?,
-        ))
+        let state = self.cx.state();
+        Some((state.topic(topic)?, RESIZES.get(state, topic)?))
     }
 
     async fn write(
@@ -80,10 +78,8 @@ impl Scaling {
         let queues = holders.queues(topic).into_iter().zip(&state.cuts);
         let queues = Vec::from_iter(queues.map(|(queue, cut)| queue.start..*cut));
         let left = |group: &String| {
-            (
-                group.clone(),
-                backlog(&queues, |id| holders.offset(group, topic, id)),
-            )
+            let left = backlog(&queues, |id| holders.offset(group, topic, id));
+            (group.clone(), left)
         };
         Report {
             stored: backlog(&queues, |_| None),
@@ -111,18 +107,13 @@ impl Scaling {
             }
             (RELEASE, Some((config, mut it))) => {
                 for group in split_list(field(request, GROUPS_FIELD)) {
-                    name::check_group(group).map_err(|it| Refusal::invalid(it.to_string()))?;
+                    name::check_group(group).map_err(Refusal::invalid)?;
                     it.released.insert(group.to_owned());
                 }
                 let count = it.released.len();
                 limits::GROUPS.grow(Usage::default(), Usage::new(count, 0))?;
-                self.write(
-                    term,
-                    &config,
-                    vec![RESIZES.write(topic, Some(&it))],
-                    &config,
-                )
-                .await?;
+                let ops = vec![RESIZES.put(topic, &it)];
+                self.write(term, &config, ops, &config).await?;
             }
             (CANCEL | FINISH | RELEASE, _) => {}
             (other, _) => return Err(unknown_action(other)),
@@ -143,27 +134,15 @@ impl Scaling {
             return Ok(());
         }
         guard.enforce(by.principal, request, Action::Create, || {
-            let groups = order
-                .consumers
-                .iter()
-                .map(|it| Resource::Group((&it.group_name).into()));
-            [Resource::Topic(topic.into())]
-                .into_iter()
-                .chain(groups)
-                .collect()
+            let groups = order.consumers.iter().map(|it| &it.group_name);
+            let mut resources = vec![Resource::Topic(topic.into())];
+            resources.extend(groups.map(|it| Resource::Group(it.into())));
+            resources
         })
     }
 
-    fn check_order(
-        &self,
-        topic: &str,
-        Order {
-            layout,
-            pause_ms,
-            template,
-            ..
-        }: &Order,
-    ) -> Result<(), Refusal> {
+    fn check_order(&self, topic: &str, order: &Order) -> Result<(), Refusal> {
+        let (layout, pause_ms) = (&order.layout, order.pause_ms);
         let (shares, own) = (layout.shares(), &self.cx.names.broker);
         check_length("the list of queues", shares.len(), LAYOUT_BYTES_MAX)?;
         let largest = layout.queues.values().max().copied().unwrap_or(0);
@@ -171,7 +150,7 @@ impl Scaling {
             Layout::parse(&format!("{};{shares}", layout.number)).as_ref() == Some(layout);
         let why = if self.is_system_topic(topic) || name::group_of(topic).is_some() {
             "it is a system, retry or dead-letter topic".to_owned()
-        } else if lite::is_parent(template) {
+        } else if lite::is_parent(&order.template) {
             "its lite topics would move to other broker groups, without their offsets".to_owned()
         } else if !is_readable
             || !layout.queues.contains_key(own)
@@ -180,7 +159,7 @@ impl Scaling {
             format!(
                 "'{shares}' must name {own}, and have 1 to {QUEUES_MAX} queues in a broker group"
             )
-        } else if *pause_ms > PAUSE_MS_MAX {
+        } else if pause_ms > PAUSE_MS_MAX {
             format!("a pause of {pause_ms} ms exceeds {PAUSE_MS_MAX}")
         } else if layout.share(own) > 0 && self.cx.lifecycle.stage().is_some() {
             format!("{own} is retiring")
@@ -221,16 +200,12 @@ impl Scaling {
         self.admin.check_topic(&empty)?;
         let mut missing = Vec::new();
         for group in &order.consumers {
-            name::check_group(&group.group_name).map_err(|it| Refusal::invalid(it.to_string()))?;
+            name::check_group(&group.group_name).map_err(Refusal::invalid)?;
             missing.push(self.adopt(group, &empty));
         }
         missing.push(Change::MissingTopic(empty));
         self.cx.metadata.apply_in_term(term, missing).await?;
-        let old = self
-            .cx
-            .state()
-            .topic(topic)
-            .ok_or_else(|| Refusal::no_topic(topic))?;
+        let old = self.cx.existing_topic(topic)?;
         match RESIZES.get(self.cx.state(), topic) {
             Some(it) if it.layout == order.layout => return Ok(()),
             None if layout::number(&old) == order.layout.number => return Ok(()),
@@ -257,16 +232,11 @@ impl Scaling {
             RESIZES.write(topic, Some(&resize)),
             zero_offsets(topic, groups, old.read_queue_nums..read_queue_nums),
         ];
-        self.write(
-            term,
-            &old,
-            ops,
-            &TopicConfig {
-                read_queue_nums,
-                ..(*old).clone()
-            },
-        )
-        .await
+        let new = TopicConfig {
+            read_queue_nums,
+            ..(*old).clone()
+        };
+        self.write(term, &old, ops, &new).await
     }
 
     pub(super) async fn run_resizes(&self) {
@@ -274,12 +244,8 @@ impl Scaling {
         let (mut directory, mut fenced_at) = (Directory::new(), Instant::now());
         loop {
             let Ok(term) = self.term() else { return };
-            let all = Vec::from_iter(
-                RESIZES
-                    .keys(self.cx.state())
-                    .iter()
-                    .filter_map(|it| self.read(it)),
-            );
+            let topics = RESIZES.keys(self.cx.state());
+            let all = Vec::from_iter(topics.iter().filter_map(|it| self.read(it)));
             if all.is_empty() {
                 directory.clear();
                 self.errors.lock().clear();
@@ -289,10 +255,8 @@ impl Scaling {
             let polled = self.poll(&mut directory, &all).await;
             let (mut errors, mut pause) = (BTreeMap::new(), LONG_PAUSE);
             for (config, resize) in all {
-                match self
-                    .advance(term, &config, resize, &polled, &mut fenced_at)
-                    .await
-                {
+                let advanced = self.advance(term, &config, resize, &polled, &mut fenced_at);
+                match advanced.await {
                     Err(refusal) => drop(errors.insert(config.topic_name.clone(), refusal.remark)),
                     Ok(Stage::Prepared | Stage::Draining) => {}
                     Ok(_) => pause = SHORT_PAUSE,
@@ -316,12 +280,8 @@ impl Scaling {
         };
         let request = RemotingCommand::request(request::RAFT_SCALING_STATUS)
             .with_body(encode(&query).unwrap_or_default());
-        let calls = Vec::from_iter(
-            names
-                .iter()
-                .map(|name| self.call(directory, name, &request)),
-        );
-        let bodies = join_all(calls).await;
+        let calls = names.iter().map(|it| self.call(directory, it, &request));
+        let bodies = join_all(Vec::from_iter(calls)).await;
         let status = |(name, body): (&String, Result<bytes::Bytes, Refusal>)| {
             let status = body.and_then(|it| parse::<Status>(&it)).and_then(|it| {
                 match it.broker_name == *name {
@@ -348,12 +308,8 @@ impl Scaling {
     ) -> Result<Stage, Refusal> {
         let (topic, own) = (&old.topic_name, self.topic(&old.topic_name));
         let mut all = vec![own.as_ref()];
-        for status in resize
-            .layout
-            .queues
-            .keys()
-            .filter_map(|name| polled.get(name))
-        {
+        let names = resize.layout.queues.keys();
+        for status in names.filter_map(|name| polled.get(name)) {
             all.push(status.as_ref().map_err(Refusal::clone)?.topics.get(topic));
         }
         if all.len() != resize.layout.queues.len() {
@@ -369,12 +325,8 @@ impl Scaling {
         match &step {
             Step::Enter(stage) => {
                 let end = |id| self.cx.state().next_offset(topic, id);
-                resize.enter(
-                    *stage,
-                    (&self.cx.names.broker, &mut new),
-                    end,
-                    self.cx.now_ms(),
-                );
+                let share = (self.cx.names.broker.as_str(), &mut new);
+                resize.enter(*stage, share, end, self.cx.now_ms());
             }
             Step::Release(groups) => resize.released.extend(groups.iter().cloned()),
             Step::End => {}

@@ -5,9 +5,9 @@ use raftmq_proto::table::FEATURE_LEVEL_SCALING;
 use raftmq_scaling::retire::{Retirement, Scope, Stage};
 use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH};
 
-use super::{Scaling, field, parse, unknown_action};
+use super::{Scaling, parse, unknown_action};
 use crate::base::limits::check_length;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::features::cluster::lifecycle::{retirement, set_retirement};
 use crate::features::cluster::metadata_writer::require_level;
 
@@ -22,40 +22,26 @@ impl Scaling {
         let term = self.term()?;
         match (field(request, ACTION_FIELD), retirement(self.cx.state())) {
             (BEGIN, None) => {
-                self.enter(
-                    term,
-                    Some(Retirement {
-                        stage: Stage::Draining,
-                        since_ms: self.cx.now_ms(),
-                    }),
-                )
-                .await?;
+                let (stage, since_ms) = (Stage::Draining, self.cx.now_ms());
+                self.enter(term, Some(Retirement { stage, since_ms }))
+                    .await?;
             }
             (CANCEL, Some(_)) => self.enter(term, None).await?,
             (FINISH, Some(old)) if old.stage < Stage::Retired => {
                 let scope: Scope = parse(&request.body.to_bytes())?;
-                self.enter(
-                    term,
-                    Some(Retirement {
-                        stage: Stage::Sealed,
-                        ..old
-                    }),
-                )
-                .await?;
+                let at = |stage| Some(Retirement { stage, ..old });
+                self.enter(term, at(Stage::Sealed)).await?;
                 let stage = match self.remaining(&scope).await?.is_empty() {
                     true => Stage::Retired,
                     false => Stage::Draining,
                 };
                 // In the term of the seal, so no other leader has lifted it since the count.
-                self.enter(term, Some(Retirement { stage, ..old })).await?;
+                self.enter(term, at(stage)).await?;
             }
             (BEGIN | CANCEL | FINISH, _) => {}
             (other, _) => return Err(unknown_action(other)),
         }
-        self.cx
-            .registered
-            .wait_until_known(self.cx.state().topic_version().counter)
-            .await;
+        self.cx.await_routes().await;
         Ok(RemotingCommand::success())
     }
 

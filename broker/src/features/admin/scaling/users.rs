@@ -15,63 +15,47 @@ use ring::error::Unspecified;
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{self, SystemRandom};
 
-use super::{Scaling, encode, failed, field};
-use crate::base::request::{Outcome, Refusal};
+use super::{Scaling, encode};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::base::runtime::spawn_blocking;
 
 const KEY: &str = "innerClientAuthenticationCredentials";
 const SALT_BYTES: usize = 32;
 
 pub(super) fn random() -> Result<[u8; SALT_BYTES], Refusal> {
-    Ok(rand::generate(&SystemRandom::new())
-        .map_err(failed)?
-        .expose())
+    let random = rand::generate(&SystemRandom::new());
+    Ok(random.map_err(Refusal::error)?.expose())
 }
 
 /// Each salt gives a new key, so the nonce can be constant.
 fn derive(secret: &Secret, salt: &[u8]) -> Result<(LessSafeKey, Nonce), Unspecified> {
     let extracted = Salt::new(HKDF_SHA256, salt).extract(secret.expose().as_bytes());
     let key = UnboundKey::from(extracted.expand(&[b"raftmq users"], &AES_256_GCM)?);
-    Ok((
-        LessSafeKey::new(key),
-        Nonce::assume_unique_for_key([0; NONCE_LEN]),
-    ))
+    let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+    Ok((LessSafeKey::new(key), nonce))
 }
 
 fn seal(secret: &Secret, challenge: &[u8], mut page: Vec<u8>) -> Result<Vec<u8>, Refusal> {
     let salt = random()?;
-    let (key, nonce) = derive(secret, &salt).map_err(failed)?;
+    let (key, nonce) = derive(secret, &salt).map_err(Refusal::error)?;
     key.seal_in_place_append_tag(nonce, Aad::from(challenge), &mut page)
-        .map_err(failed)?;
+        .map_err(Refusal::error)?;
     Ok([&salt, &page[..]].concat())
 }
 
 pub(super) fn open(secret: &Secret, challenge: &[u8], body: &[u8]) -> Result<Inventory, Refusal> {
-    let opened = body
-        .split_at_checked(SALT_BYTES)
-        .and_then(|(salt, sealed)| {
-            let ((key, nonce), mut sealed) = (derive(secret, salt).ok()?, sealed.to_vec());
-            serde_json::from_slice(
-                key.open_in_place(nonce, Aad::from(challenge), &mut sealed)
-                    .ok()?,
-            )
-            .ok()
-        });
+    let parts = body.split_at_checked(SALT_BYTES);
+    let opened = parts.and_then(|(salt, sealed)| {
+        let ((key, nonce), mut sealed) = (derive(secret, salt).ok()?, sealed.to_vec());
+        let page = key.open_in_place(nonce, Aad::from(challenge), &mut sealed);
+        serde_json::from_slice(page.ok()?).ok()
+    });
     opened.ok_or_else(|| Refusal::invalid(format!("the broker groups differ in {KEY}")))
 }
 
 impl Scaling {
     pub(super) fn secret(&self) -> Result<&Secret, Refusal> {
-        let inner = self
-            .admin
-            .clients
-            .guard
-            .rules
-            .cx
-            .config
-            .access
-            .inner
-            .as_ref();
+        let inner = self.cx.config.access.inner.as_ref();
         let missing = || {
             Refusal::invalid(format!(
                 "copying users needs the same {KEY} in both broker groups"
@@ -81,22 +65,12 @@ impl Scaling {
     }
 
     pub(super) async fn users(&self) -> Result<Inventory, Refusal> {
-        let rules = self
-            .admin
-            .clients
-            .guard
-            .rules
-            .refresh()
-            .await
-            .map_err(failed)?;
-        let items = spawn_blocking(move || rules.export())
-            .await
-            .map_err(failed)?;
+        let rules = self.admin.clients.guard.rules.refresh().await;
+        let rules = rules.map_err(Refusal::error)?;
+        let rows = spawn_blocking(move || rules.export()).await;
+        let rows = rows.map_err(Refusal::error)?.into_iter();
         Ok(Inventory {
-            items: items
-                .into_iter()
-                .map(|(key, value)| (key, Item::Row(value)))
-                .collect(),
+            items: rows.map(|(key, value)| (key, Item::Row(value))).collect(),
             ..Inventory::default()
         })
     }

@@ -3,22 +3,19 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::properties_file;
 use tokio::time::timeout;
 
-use super::Settings;
+use super::{REPLICATED_WITHIN, Settings};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
-use crate::base::time::next_tick;
-use crate::base::time::now_ms;
-use crate::config::running::Live;
+use crate::base::time::{next_tick, now_ms};
 use crate::features::cluster::permission::{self, KEY};
 
 /// Marks the request that a follower sends to the leader, so that it is not passed on again.
 const FOR_LEADER_FIELD: &str = "raftmqForLeader";
-const REPLICATED_WITHIN: Duration = Duration::from_millis(2500);
 /// Shorter than an election, so a new leader enforces the permission from the start.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(200);
 
@@ -37,20 +34,15 @@ impl Settings {
         let bits = bits
             .ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not allowed: 0 to 7")))?;
         let replicated = permission::replicate(&self.cx.group, bits, self.cx.config.permission);
-        let outcome = timeout(REPLICATED_WITHIN, replicated)
-            .await
-            .map_err(|_elapsed| {
-                Refusal::unknown(format!("no quorum has acknowledged the new {KEY}"))
-            })?;
-        match outcome {
+        let late = |_elapsed| Refusal::unknown(format!("no quorum has acknowledged the new {KEY}"));
+        match timeout(REPLICATED_WITHIN, replicated).await.map_err(late)? {
             Err(deposed) if deposed.ask_leader && may_forward => {
                 return self.set_permission_at_leader(value).await;
             }
             outcome => outcome?,
         }
         self.adopt_permission().await;
-        let version = self.cx.state().topic_version();
-        self.cx.registered.wait_until_known(version.counter).await;
+        self.cx.await_routes().await;
         Ok(())
     }
 
@@ -58,17 +50,7 @@ impl Settings {
         let change = RemotingCommand::request(request::UPDATE_BROKER_CONFIG)
             .with_field(FOR_LEADER_FIELD, "true")
             .with_body(properties_file::format(KEY, value).into_bytes());
-        let forwarded =
-            self.cx
-                .group
-                .forward(change, self.cx.addresses.own(), REPLICATED_WITHIN * 2);
-        let response = forwarded.await.map_err(|error| {
-            Refusal::unknown(format!("only the leader can change {KEY}: {error}"))
-        })?;
-        match response.code {
-            response::SUCCESS => Ok(()),
-            code => Err(Refusal::new(code, response.remark.unwrap_or_default())),
-        }
+        self.ask_leader(change, KEY).await.map(drop)
     }
 
     /// Keeps the settings in step with the replicated permission, until the member has stopped.
@@ -84,8 +66,8 @@ impl Settings {
         // One at a time, or a value that was read earlier could be stored later.
         let _adopting = self.adopting_permission.lock().await;
         let wanted = permission::effective(&self.cx.group, self.cx.config.permission);
-        let settings = Arc::clone(self.cx.config.topics.owner());
-        if Live::new(&settings, |all| &all.send).get().permission == wanted {
+        let settings = Arc::clone(self.cx.settings());
+        if self.cx.config.send.get().permission == wanted {
             return;
         }
         tracing::info!(

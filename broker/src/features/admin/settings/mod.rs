@@ -20,7 +20,7 @@ use raftmq_proto::properties_file;
 
 use crate::base::names::follower_id;
 use crate::base::request::{Outcome, PendingRequest, Refusal};
-use crate::base::runtime::{Runtime, spawn_blocking};
+use crate::base::runtime::spawn_blocking;
 use crate::base::time::now_ms;
 use crate::config::advertised::{HOST, PORT};
 use crate::config::agreement::{self, MemberSettings};
@@ -32,6 +32,8 @@ use crate::features::cluster::peers::Peers;
 use crate::features::cluster::permission;
 use crate::features::cluster::system;
 
+/// How long a quorum may take to acknowledge a setting of the whole group.
+const REPLICATED_WITHIN: Duration = Duration::from_millis(2500);
 /// How often a leader compares the members' settings.
 const COMPARE_PERIOD: Duration = Duration::from_secs(10);
 /// Begins those lines of a leader's answer to `GET_BROKER_CONFIG` (26) that are no settings, but name one in which the members
@@ -58,9 +60,9 @@ pub(crate) struct Settings {
 
 /// Handles `UPDATE_BROKER_CONFIG` (25). It is never forwarded as a whole, as all settings except
 /// the permission and the retention belong to the member that was addressed.
-pub(crate) fn update(this: &Arc<Settings>, runtime: &Runtime, pending: PendingRequest) {
-    let this = Arc::clone(this);
-    runtime.spawn(async move {
+pub(crate) fn update(settings: &Arc<Settings>, pending: PendingRequest) {
+    let this = Arc::clone(settings);
+    settings.cx.runtime.spawn(async move {
         let change = this.change_settings(&pending.request, pending.via_endpoint);
         let outcome = change.await;
         pending.finish(outcome);
@@ -69,7 +71,7 @@ pub(crate) fn update(this: &Arc<Settings>, runtime: &Runtime, pending: PendingRe
 
 impl Settings {
     async fn change_settings(&self, request: &RemotingCommand, via_endpoint: bool) -> Outcome {
-        let running = Arc::clone(self.cx.config.topics.owner());
+        let running = Arc::clone(self.cx.settings());
         let mut body = request.body.to_bytes().to_vec();
         let mut settings = running.check(&body).map_err(rejection)?;
         let host = settings.get(HOST).cloned();
@@ -81,7 +83,7 @@ impl Settings {
                      leaderEndpoint can reach any member: send the request to that member's own \
                      address"
                 );
-                return Err(Refusal::new(response::NO_PERMISSION, text));
+                return Err(Refusal::forbidden(text));
             }
             let prepared = self.cx.addresses.prepare(host.as_deref()).await;
             address_change = Some(prepared.map_err(Refusal::invalid)?);
@@ -98,7 +100,7 @@ impl Settings {
         let change = move || running.change(&body, file.as_deref(), now_ms());
         let changed = spawn_blocking(change).await?;
         let changed = changed.map_err(rejection)?;
-        group_retention::adopt(&self.cx.group, self.cx.config.topics.owner())?;
+        group_retention::adopt(&self.cx.group, self.cx.settings())?;
         if let Some(change) = address_change {
             change.commit();
         }
@@ -125,6 +127,19 @@ impl Settings {
             answer.remark = Some(text);
         }
         Ok(answer)
+    }
+
+    /// Has the leader make a change of `what`, and returns its successful response.
+    async fn ask_leader(&self, change: RemotingCommand, what: &str) -> Outcome {
+        let own = self.cx.addresses.own();
+        let response = self.cx.group.forward(change, own, REPLICATED_WITHIN * 2);
+        let unknown =
+            |error| Refusal::unknown(format!("only the leader can change {what}: {error}"));
+        let response = response.await.map_err(unknown)?;
+        match response.code {
+            response::SUCCESS => Ok(response),
+            code => Err(Refusal::new(code, response.remark.unwrap_or_default())),
+        }
     }
 
     /// The config file that this member was started with.
@@ -165,10 +180,10 @@ impl Settings {
             .iter()
             .map(|(key, value)| properties_file::format(key, value))
             .collect();
-        for (key, values) in &*self.cx.config.topics.owner().differences() {
+        for (key, values) in &*self.cx.settings().differences() {
             text.push_str(&properties_file::format(&format!("{DIFFERS}{key}"), values));
         }
-        let (changes, changed_ms) = self.cx.config.topics.owner().changes();
+        let (changes, changed_ms) = self.cx.settings().changes();
         let version = DataVersion {
             counter: changes,
             state_version: 0,
@@ -184,7 +199,7 @@ impl Settings {
     /// Every key with its value now.
     fn all_settings(&self) -> MemberSettings {
         let mut settings = self.at_start.clone();
-        let changed = self.cx.config.topics.owner().texts().into_iter();
+        let changed = self.cx.settings().texts().into_iter();
         settings.extend(changed.map(|(key, value)| (key.to_owned(), value)));
         let (id, role) = match self.cx.group.serves() {
             true => (0, "SYNC_MASTER"),
@@ -208,7 +223,7 @@ impl Settings {
                 return;
             };
             let leads = this.cx.role().serving;
-            if leads && !led && this.cx.config.topics.owner().changes().0 > 0 {
+            if leads && !led && this.cx.settings().changes().0 > 0 {
                 this.make_topics().await;
             }
             led = leads;
@@ -216,7 +231,7 @@ impl Settings {
                 true => agreement::differences(&this.settings_of_members().await),
                 false => BTreeMap::new(),
             };
-            let mut known = this.cx.config.topics.owner().differences();
+            let mut known = this.cx.settings().differences();
             for (key, values) in &found {
                 if known.get(key) != Some(values) {
                     tracing::warn!(
@@ -238,7 +253,7 @@ impl Settings {
 
 fn rejection(error: ChangeError) -> Refusal {
     match error {
-        ChangeError::Forbidden { .. } => Refusal::new(response::NO_PERMISSION, error.to_string()),
+        ChangeError::Forbidden { .. } => Refusal::forbidden(error.to_string()),
         ChangeError::Invalid(text) => Refusal::invalid(text),
     }
 }

@@ -52,10 +52,7 @@ impl Settings {
         if self.join_saved.load(Relaxed) || !could_form_group(&self.at_start, &self.member_ids()) {
             return Ok(());
         }
-        let (settings, file) = (
-            Arc::clone(self.cx.config.topics.owner()),
-            self.config_file(),
-        );
+        let (settings, file) = (Arc::clone(self.cx.settings()), self.config_file());
         let saved = spawn_blocking(move || settings.persist(JOIN, "true", file.as_deref())).await;
         saved.map_err(|error| error.to_string())??;
         self.join_saved.store(true, Relaxed);

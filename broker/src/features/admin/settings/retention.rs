@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::request;
 use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::table;
@@ -14,15 +14,13 @@ use raftmq_raft::Step;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::Settings;
+use super::{REPLICATED_WITHIN, Settings};
 use crate::base::request::{Outcome, Refusal};
 use crate::base::time::next_tick;
 use crate::config::group_retention::{BACKUP_WINDOW, Report, Texts, default_of, names, rank};
 use crate::features::cluster::group_retention::{adopt, context, is_replicated, row};
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::metadata_writer::refusal_of;
 
-const REPLICATED_WITHIN: Duration = Duration::from_millis(2500);
 const FOLLOW_PERIOD: Duration = Duration::from_millis(250);
 
 /// The body of `RAFT_CHANGE_RETENTION`.
@@ -84,19 +82,11 @@ impl Settings {
         if self.cx.group.serves() {
             return self.change_row(change).await;
         }
-        let body = serde_json::to_vec(&change).map_err(|it| Refusal::error(it.to_string()))?;
+        let body = serde_json::to_vec(&change).map_err(Refusal::error)?;
         let request = RemotingCommand::request(request::RAFT_CHANGE_RETENTION).with_body(body);
-        let own = self.cx.addresses.own();
-        let response = self.cx.group.forward(request, own, REPLICATED_WITHIN * 2);
-        let response = response.await.map_err(|error| {
-            Refusal::unknown(format!(
-                "only the leader can change the broker group's retention: {error}"
-            ))
-        })?;
-        if response.code != response::SUCCESS {
-            let remark = response.remark.unwrap_or_default();
-            return Err(Refusal::new(response.code, remark));
-        }
+        let response = self
+            .ask_leader(request, "the broker group's retention")
+            .await?;
         // A member with a full disk may not apply it for long, and the change holds all the same.
         let (stored, state) = (response.body.into_bytes(), self.cx.state());
         let applied = async {
@@ -113,10 +103,9 @@ impl Settings {
     /// Handles another member's `RAFT_CHANGE_RETENTION`, and responds with the row.
     pub(crate) async fn change_retention(&self, request: &RemotingCommand) -> Outcome {
         let change = serde_json::from_slice(&request.body.to_bytes());
-        let change = change.map_err(|it| Refusal::invalid(it.to_string()))?;
+        let change = change.map_err(Refusal::invalid)?;
         self.change_row(change).await?;
-        let row = self.cx.state().row(table::GROUP, table::RETENTION);
-        let row = row.map_err(|it| Refusal::error(it.to_string()))?;
+        let row = self.cx.state().row(table::GROUP, table::RETENTION)?;
         Ok(RemotingCommand::success().with_body(row.unwrap_or_default()))
     }
 
@@ -125,7 +114,7 @@ impl Settings {
         changed.map_err(|_elapsed| {
             Refusal::unknown("no quorum has acknowledged the new retention")
         })??;
-        adopt(&self.cx.group, self.cx.config.topics.owner())
+        adopt(&self.cx.group, self.cx.settings())
     }
 
     async fn decide_and_apply(&self, change: Change) -> Result<(), Refusal> {
@@ -149,7 +138,7 @@ impl Settings {
                 let uptime = Duration::from_millis(report.uptime_ms);
                 let is_outdated =
                     |key: &str| commands.get(key).is_some_and(|it| it.elapsed() < uptime);
-                let window = self.cx.config.topics.owner().texts().remove(BACKUP_WINDOW);
+                let window = self.cx.settings().texts().remove(BACKUP_WINDOW);
                 let context = context(&self.cx.group, &window.unwrap_or_default())?;
                 after.report(&report, &context, is_outdated);
             }
@@ -157,7 +146,7 @@ impl Settings {
         if after == before {
             return Ok(());
         }
-        let json = serde_json::to_vec(&after).map_err(|it| Refusal::error(it.to_string()))?;
+        let json = serde_json::to_vec(&after).map_err(Refusal::error)?;
         let step = Step {
             term: Some(role.term),
             writes: vec![Write::put(table::GROUP, table::RETENTION, json)],
@@ -170,15 +159,15 @@ impl Settings {
             drop(tell.send(outcome));
         };
         self.cx.group.submit(step, Box::new(done));
-        let outcome = outcome.await.map_err(|_closed| Refusal::ending())?;
-        outcome.map(drop).map_err(|error| refusal_of(&error))
+        outcome.await.map_err(|_closed| Refusal::ending())??;
+        Ok(())
     }
 
     /// Reports this member's config file, and follows the row until the member has stopped.
     pub(crate) async fn follow_retention(this: Weak<Settings>) {
         let mut is_reported = false;
         while let Some(this) = this.upgrade() {
-            let settings = this.cx.config.topics.owner();
+            let settings = this.cx.settings();
             if !is_reported && is_replicated(&this.cx.group) {
                 let uptime = this.retention.started.elapsed();
                 let stated = settings.stated_retention();
@@ -205,7 +194,7 @@ impl Settings {
     /// Names the keys in which this member's config file has no effect, for `doctor`. An absent key
     /// counts with its default.
     pub(crate) fn retention_warning(&self) -> Option<(&'static str, String)> {
-        let settings = self.cx.config.topics.owner();
+        let settings = self.cx.settings();
         let (in_force, stated) = (settings.texts(), settings.stated_retention());
         let overruled = names().filter_map(|key| {
             let (value, given) = (in_force.get(key)?, stated.get(key));
@@ -226,7 +215,7 @@ impl Settings {
 /// This service must be the first one, so that the others begin with the log's retention.
 impl LeaderService for Settings {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
-        drop(adopt(&self.cx.group, self.cx.config.topics.owner()));
+        drop(adopt(&self.cx.group, self.cx.settings()));
         Box::pin(async {})
     }
 }

@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use raftmq_proto::command::Write;
 use raftmq_proto::random::random;
 use raftmq_proto::table;
-use raftmq_raft::{Group, Step, era_of};
+use raftmq_raft::{Group, era_of};
 
-use super::{LeaderService, Leadership};
+use super::{LeaderService, Leadership, step_of};
 
 /// Pause before another attempt, while the group's feature level does not allow steps or the group is too busy.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -48,11 +48,7 @@ impl LeaderService for BrokerName {
                 } else if of_group(&self.group).as_deref() == Some(&*self.name) {
                     return;
                 }
-                let step = Step {
-                    writes,
-                    ..Step::default()
-                };
-                if let Err(error) = leadership.apply(step).await {
+                if let Err(error) = leadership.apply(step_of(writes)).await {
                     tracing::debug!(%error, "cannot store the group's broker name; retrying");
                     tokio::time::sleep(LOOK_PERIOD).await;
                 }

@@ -9,13 +9,22 @@ pub(crate) mod preferred;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
-use raftmq_raft::Group;
+use raftmq_proto::command::Write;
 pub(crate) use raftmq_raft::Leadership;
+use raftmq_raft::{Group, Step};
 
 /// See the module's description.
 pub(crate) trait LeaderService: Send + Sync + 'static {
     /// The service's work in one leadership.
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()>;
+}
+
+/// A step that changes rows, and stores no message.
+pub(crate) fn step_of(writes: Vec<Write>) -> Step {
+    Step {
+        writes,
+        ..Step::default()
+    }
 }
 
 /// Runs the services in each leadership of this member.

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
-use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, PutGroup, PutTopic};
 use raftmq_raft::{Group, ProposeError, Submission};
 use raftmq_store::State;
@@ -97,15 +96,13 @@ impl MetadataWriter {
         let bytes = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
         let totals = Published::default();
         let task = spawn(run(group.clone(), queue, Arc::clone(&totals)));
-        (
-            MetadataWriter {
-                group,
-                jobs,
-                bytes,
-                totals,
-            },
-            task,
-        )
+        let writer = MetadataWriter {
+            group,
+            jobs,
+            bytes,
+            totals,
+        };
+        (writer, task)
     }
 
     /// For the leader. Before the first change of its term, this scans the tables once.
@@ -143,15 +140,13 @@ impl MetadataWriter {
         exempt: bool,
     ) -> Result<(), Refusal> {
         let outcome = self.enqueue(term, changes, exempt)?.await;
-        let outcome = outcome.unwrap_or(Err(ProposeError::Unknown));
-        outcome.map_err(|error| refusal_of(&error))?
+        outcome.unwrap_or(Err(ProposeError::Unknown))?
     }
 
     async fn apply_with_deadline(&self, changes: Vec<Change>, exempt: bool) -> Result<(), Refusal> {
         let term = self.group.role().borrow().term;
         let outcome = self.enqueue(term, changes, exempt)?;
-        let outcome = self.group.outcome(outcome, OUTCOME_WITHIN).await;
-        outcome.map_err(|error| refusal_of(&error))?
+        self.group.outcome(outcome, OUTCOME_WITHIN).await?
     }
 
     fn enqueue(
@@ -296,25 +291,27 @@ pub(crate) fn require_level(state: &State, needed: u32, feature: &str) -> Result
 }
 
 /// What a failed proposal means to a client.
-pub(crate) fn refusal_of(error: &ProposeError) -> Refusal {
-    let text = error.to_string();
-    match error {
-        ProposeError::NotLeader { .. } => {
-            Refusal::not_leader(format!("{text}; nothing was stored, try again"))
+impl From<ProposeError> for Refusal {
+    fn from(error: ProposeError) -> Refusal {
+        let text = error.to_string();
+        match error {
+            ProposeError::NotLeader { .. } => {
+                Refusal::not_leader(format!("{text}; nothing was stored, try again"))
+            }
+            ProposeError::Busy { .. } | ProposeError::Renumber | ProposeError::Closed => {
+                Refusal::busy(format!("{text}; nothing was stored, try again"))
+            }
+            ProposeError::Unknown | ProposeError::Late { .. } | ProposeError::NoQuorum { .. } => {
+                Refusal::unknown(text)
+            }
+            ProposeError::TooLarge { .. } => Refusal::illegal(text),
+            ProposeError::FeatureLevel { .. } => {
+                Refusal::illegal(format!("{text}; nothing was stored"))
+            }
+            ProposeError::Malformed { .. } | ProposeError::Refused { .. } => Refusal::error(text),
+            ProposeError::DiskFull { .. }
+            | ProposeError::StandbyBehind { .. }
+            | ProposeError::Poisoned(_) => Refusal::busy(text),
         }
-        ProposeError::Busy { .. } | ProposeError::Renumber | ProposeError::Closed => {
-            Refusal::busy(format!("{text}; nothing was stored, try again"))
-        }
-        ProposeError::Unknown | ProposeError::Late { .. } | ProposeError::NoQuorum { .. } => {
-            Refusal::unknown(text)
-        }
-        ProposeError::TooLarge { .. } => Refusal::illegal(text),
-        ProposeError::FeatureLevel { .. } => {
-            Refusal::illegal(format!("{text}; nothing was stored"))
-        }
-        ProposeError::Malformed { .. } | ProposeError::Refused { .. } => Refusal::error(text),
-        ProposeError::DiskFull { .. }
-        | ProposeError::StandbyBehind { .. }
-        | ProposeError::Poisoned(_) => Refusal::new(response::SERVICE_NOT_AVAILABLE, text),
     }
 }

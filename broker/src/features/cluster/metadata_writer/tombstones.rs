@@ -9,7 +9,7 @@
 use raftmq_proto::absent::essential_setting;
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::code::response;
-use raftmq_proto::command::Op;
+use raftmq_proto::command::{DeleteGroup, DeleteTopic, Op};
 use raftmq_proto::lite::{BIND_TOPIC, bound_topic};
 use raftmq_proto::message::name;
 use raftmq_store::State;
@@ -61,16 +61,12 @@ fn of_group(group: &SubscriptionGroupConfig) -> Option<String> {
 /// The operations that precede `op`. A lite group that loses its binding counts as deleted.
 pub(super) fn before(state: &State, op: &Op) -> Option<Vec<Op>> {
     let (table, key, setting) = match op {
-        Op::DeleteTopic(it) => (
-            TOPICS,
-            it.topic.clone(),
-            of_topic(&*state.topic(&it.topic)?),
-        ),
-        Op::DeleteGroup(it) => (
-            GROUPS,
-            it.group.clone(),
-            of_group(&*state.group(&it.group)?),
-        ),
+        Op::DeleteTopic(DeleteTopic { topic }) => {
+            (TOPICS, topic.clone(), of_topic(&*state.topic(topic)?))
+        }
+        Op::DeleteGroup(DeleteGroup { group, .. }) => {
+            (GROUPS, group.clone(), of_group(&*state.group(group)?))
+        }
         Op::PutGroup(put) => {
             let new = SubscriptionGroupConfig::from_json(&put.config_json).ok()?;
             let old = state.group(&new.group_name)?;

@@ -85,13 +85,8 @@ impl Claim<'_> {
         if let Some(owner) = self.owner(address).await? {
             return Ok(Some(owner));
         }
-        let header = PutKVConfigRequestHeader {
-            namespace: NAMESPACE.to_owned(),
-            key: self.name.to_owned(),
-            value: id.to_owned(),
-        };
-        let put = RemotingCommand::request(request::PUT_KV_CONFIG)
-            .with_header(&header)
+        let put = self
+            .put_request(NAMESPACE, id)
             .with_field("ifAbsent", "true");
         // A nameserver with a full or read-only disk must still serve routes.
         if let Err(error) = at(self.client, address).call(put).await {
@@ -116,17 +111,20 @@ impl Claim<'_> {
         if known.as_deref() == Some(owner) {
             return Ok(());
         }
-        let header = PutKVConfigRequestHeader {
-            namespace: OWNERS.to_owned(),
-            key: self.name.to_owned(),
-            value: owner.to_owned(),
-        };
-        let put = RemotingCommand::request(request::PUT_KV_CONFIG).with_header(&header);
+        let put = self.put_request(OWNERS, owner);
         // A nameserver that cannot store it still accepts this group once the old one has stopped.
         if let Err(error) = at(self.client, address).call(put).await {
             log_limited!(warn, nameserver = address, %error, "cannot record an adoption");
         }
         Ok(())
+    }
+
+    fn put_request(&self, namespace: &str, value: &str) -> RemotingCommand {
+        RemotingCommand::request(request::PUT_KV_CONFIG).with_header(&PutKVConfigRequestHeader {
+            namespace: namespace.to_owned(),
+            key: self.name.to_owned(),
+            value: value.to_owned(),
+        })
     }
 
     /// Explains a conflict to the operator.

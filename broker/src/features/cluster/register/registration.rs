@@ -8,8 +8,7 @@ use raftmq_raft::{Group, Role};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::base::names::Names;
-use crate::base::names::follower_id;
+use crate::base::names::{Names, follower_id};
 use crate::config::advertised::Advertised;
 use crate::config::alternate::Alternate;
 use crate::features::cluster::addresses::Access;
@@ -144,12 +143,13 @@ pub(super) async fn prepare(
             tell.send_replace(None);
         }
         if let Some(role) = role {
+            let is_outdated = || {
+                registered_role(&raft_role.borrow(), *changes.access.borrow(), &info) != Some(role)
+            };
             let deposed = told.is_some_and(|told| told.broker_id == 0) && role.broker_id != 0;
             if deposed {
                 sleep(DEPOSED_PAUSE).await;
-                if registered_role(&raft_role.borrow(), *changes.access.borrow(), &info)
-                    != Some(role)
-                {
+                if is_outdated() {
                     continue;
                 }
             }
@@ -165,9 +165,7 @@ pub(super) async fn prepare(
                     }
                 };
                 drop(timeout(MADE_WITHIN, made).await);
-                if registered_role(&raft_role.borrow(), *changes.access.borrow(), &info)
-                    != Some(role)
-                {
+                if is_outdated() {
                     continue;
                 }
             }

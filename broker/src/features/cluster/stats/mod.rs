@@ -375,24 +375,19 @@ impl Stats {
 
     /// All counters that members exchange.
     fn counters(&self) -> Vec<(Key, Arc<Counter>)> {
-        let text = |name: &Arc<str>| name.to_string();
-        let pair = |(group, topic): &GroupTopic| (group.to_string(), topic.to_string());
-        let topics = self.topics.all().into_iter();
-        let groups = self.groups.all().into_iter();
-        let backs = self.backs.all().into_iter();
         let mut all = vec![
             (Key::Stored, Arc::clone(&self.stored)),
             (Key::Got, Arc::clone(&self.got)),
         ];
-        all.extend(topics.map(|(topic, counter)| (Key::Topic(text(&topic)), counter)));
-        all.extend(groups.map(|(name, counter)| {
-            let (group, topic) = pair(&name);
-            (Key::Group(group, topic), counter)
-        }));
-        all.extend(backs.map(|(name, counter)| {
-            let (group, topic) = pair(&name);
-            (Key::Back(group, topic), counter)
-        }));
+        for (topic, counter) in self.topics.all() {
+            all.push((Key::Topic(topic.to_string()), counter));
+        }
+        for ((group, topic), counter) in self.groups.all() {
+            all.push((Key::Group(group.to_string(), topic.to_string()), counter));
+        }
+        for ((group, topic), counter) in self.backs.all() {
+            all.push((Key::Back(group.to_string(), topic.to_string()), counter));
+        }
         all
     }
 

@@ -33,7 +33,7 @@ use crate::base::request::{Outcome, Refusal};
 use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::broker_name::{history, log_id};
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
+use crate::features::cluster::metadata_writer::{Change, put_topic};
 use crate::features::cluster::{lifecycle, overlaps};
 use crate::features::messaging::send::SendProcessor;
 use crate::features::messaging::transactions::Transactions;
@@ -135,10 +135,7 @@ impl Adoption {
 
     async fn resume(self: &Arc<Self>, leadership: &Leadership) -> Result<Term, Refusal> {
         // A member can serve twice in one term. What it proposed the first time precedes this step.
-        leadership
-            .apply(Step::default())
-            .await
-            .map_err(|it| refusal_of(&it))?;
+        leadership.apply(Step::default()).await?;
         let copier = Copier::load(&self.cx.group).await?;
         let Row {
             master, history, ..
@@ -196,12 +193,8 @@ impl Term {
 
     /// Stores the row. It rewrites a topic too, so that all members register again.
     async fn store(&self, row: &Row) -> Result<(), Refusal> {
-        let topic = self
-            .adoption
-            .cx
-            .state()
-            .topic(name::TRANS_HALF_TOPIC)
-            .map(|it| put_topic(&it));
+        let topic = self.adoption.cx.state().topic(name::TRANS_HALF_TOPIC);
+        let topic = topic.map(|it| put_topic(&it));
         self.apply(lifecycle::set_adoption(row).into_iter().chain(topic))
             .await
     }

@@ -86,7 +86,7 @@ impl Adoption {
             while let Some(stage) = self.cx.lifecycle.adoption().filter(|it| it.is_before_cut()) {
                 if !stage.is_routed() && !self.row().was_routed {
                     let text = "this broker group is a shadow, and serves no clients yet";
-                    return Err(Refusal::new(response::NO_PERMISSION, text));
+                    return Err(Refusal::forbidden(text));
                 }
                 let term = self.term()?;
                 let _held = Arc::clone(&term.gate.passes).read_owned().await;

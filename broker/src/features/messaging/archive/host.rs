@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use raftmq_archive::{Error, Host, Options, Result};
 use raftmq_proto::command::Write;
 use raftmq_proto::retention;
-use raftmq_raft::{Group, ProposeError, Step};
+use raftmq_raft::{Group, ProposeError};
 
 use crate::config::running::Live;
 use crate::features::cluster::group_retention;
-use crate::features::cluster::leader::Leadership;
+use crate::features::cluster::leader::{Leadership, step_of};
 use crate::features::cluster::peers::Peers;
 
 /// Members that differ or are silent are not asked again for this long, as uploads wait meanwhile.
@@ -74,10 +74,7 @@ impl Host for Leader {
 
     fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
-            let step = Step {
-                writes,
-                ..Step::default()
-            };
+            let step = step_of(writes);
             match self.leadership.apply(step).await {
                 Ok(_) => Ok(()),
                 Err(ProposeError::Unknown | ProposeError::Closed) => Err(Error::Deposed),

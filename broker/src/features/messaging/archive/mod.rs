@@ -13,14 +13,13 @@ use raftmq_archive::backup::{Backup, Progress};
 use raftmq_archive::marker::Marker;
 use raftmq_archive::{Archiver, Detach, Error, Failures, check_bucket, rows};
 use raftmq_proto::archive::{ArchiveStatus, BackupStatus};
-use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, json_response};
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
 use crate::features::cluster::context::Context;
@@ -98,13 +97,13 @@ impl Archive {
         let with_topics = request.ext_fields.get("topics") != Some("false");
         let archive = Arc::clone(self);
         let status = spawn_blocking(move || archive.status(with_topics)).await?;
-        let mut status = status.map_err(|error| Refusal::error(error.to_string()))?;
+        let mut status = status.map_err(Refusal::error)?;
         // No error would be taken for a successful check.
         if !self.is_checked.load(Relaxed) {
             let checked = self.check_bucket(STATUS_CHECK_WITHIN).await;
             status.bucket_error = checked.and_then(Result::err);
         }
-        Ok(RemotingCommand::success().with_body(to_json(&status)))
+        json_response(&status)
     }
 
     /// `None` while the group has no archive whose marker could be looked for.
@@ -147,7 +146,7 @@ impl Archive {
     pub(crate) async fn detach(&self) -> Outcome {
         let storage = self.cx.history.0.storage();
         let settings = rows::settings(&storage.state);
-        let Some(settings) = settings.map_err(|error| Refusal::error(error.to_string()))? else {
+        let Some(settings) = settings.map_err(Refusal::error)? else {
             return Ok(RemotingCommand::success());
         };
         // During an outage too: once the bucket is back, a new archive would replace the old one.
@@ -166,7 +165,7 @@ impl Archive {
             Ok(Err(Error::Deposed)) | Err(_) => Err(Refusal::error(
                 "the leader changed while the archive was being detached; try again",
             )),
-            Ok(Err(error)) => Err(Refusal::error(error.to_string())),
+            Ok(Err(error)) => Err(Refusal::error(error)),
         }
     }
 }

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::request::Refusal;
+use crate::base::time::millis;
 use crate::features::cluster::context::Context;
 use crate::queues;
 use status::Counts;
@@ -196,8 +197,7 @@ impl Dedup {
 
     async fn compare(&self, it: &mut Undecided, reads: Vec<(usize, u64)>) -> Result<(), Refusal> {
         let state = self.cx.state();
-        let window_ms = i64::try_from(it.target.window.as_millis()).unwrap_or(i64::MAX);
-        let expired_ms = self.cx.now_ms().saturating_sub(window_ms);
+        let expired_ms = self.cx.now_ms().saturating_sub(millis(it.target.window));
         for (item, position) in reads {
             let stored = match queues::record_at(state, position) {
                 Ok(stored) => Some(stored),

@@ -8,7 +8,7 @@ use raftmq_proto::body::from_json;
 use raftmq_proto::frame::RemotingCommand;
 
 use super::Holders;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::features::messaging::subscriptions::Subscriptions;
 
 /// As many as a link can have.
@@ -22,7 +22,7 @@ impl Holders {
         subscriptions: &Subscriptions,
         request: &RemotingCommand,
     ) -> Outcome {
-        let group = request.ext_fields.get("consumerGroup").unwrap_or_default();
+        let group = field(request, "consumerGroup");
         let topics: Vec<String> = from_json(&request.body.to_bytes())
             .map_err(|error| Refusal::invalid(format!("malformed list of topics: {error}")))?;
         if !is_consumer_group(group) || topics.len() > RULES_MAX {

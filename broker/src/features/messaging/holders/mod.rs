@@ -68,7 +68,3 @@ impl Holders {
         spawn_blocking(move || work(&this)).await?
     }
 }
-
-fn failed(error: impl std::fmt::Display) -> Refusal {
-    Refusal::error(error.to_string())
-}

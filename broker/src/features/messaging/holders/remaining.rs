@@ -13,7 +13,7 @@ use raftmq_proto::table;
 use raftmq_scaling::retire::{self, Kind, Remainder, Scope};
 use raftmq_store::State;
 
-use super::{Consumers, Holders, failed};
+use super::{Consumers, Holders};
 use crate::base::request::Refusal;
 
 /// Counting the rows of a table stops here.
@@ -28,7 +28,7 @@ impl Holders {
     ) -> Result<Vec<Remainder>, Refusal> {
         let read = self.blocking(|this| {
             this.remember_resets()?;
-            rows(this.cx.state()).map_err(failed)
+            rows(this.cx.state()).map_err(Refusal::error)
         });
         let mut items = read.await?;
         items.retain(|it| scope.waits_for(it));

@@ -23,10 +23,10 @@ use raftmq_scaling::unread::{Sample, Unread};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{Holders, failed};
+use super::Holders;
 use crate::base::request::Refusal;
 use crate::base::time::next_tick;
-use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
+use crate::features::cluster::metadata_writer::propose_in_term;
 use crate::features::messaging::offsets::KNOWN_CONSUMERS;
 
 /// Precedes a link's rule in the place of a topic. No topic has this character.
@@ -233,7 +233,7 @@ impl Holders {
             }
         }
         // Any lite group may have subscribed to a message that the index has missed.
-        if let Some(indexed) = self.indexed(config).map_err(failed)? {
+        if let Some(indexed) = self.indexed(config).map_err(Refusal::error)? {
             let offsets = Vec::from_iter(ids().map(|id| indexed.get(&id).copied()));
             all.extend(consumers.lite.into_iter().map(|it| (it, offsets.clone())));
         }
@@ -313,7 +313,7 @@ impl Holders {
             };
             if let Err(error) = propose_in_term(&self.cx.group, term, ops).await {
                 self.rows().unsaved.extend(keys);
-                return Err(refusal_of(&error));
+                return Err(error.into());
             }
         }
         Ok(())

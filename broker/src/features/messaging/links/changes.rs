@@ -10,15 +10,15 @@ use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::link::{LinkChange, LinkConfig, LinkReset, NAME_FIELD, SECRET_FIELD};
 use raftmq_proto::table;
-use raftmq_raft::{ProposeError, Step};
+use raftmq_raft::ProposeError;
 use serde::de::DeserializeOwned;
 
 use super::link::Filter;
 use super::rows::{self, LINKS_MAX, StoredLink};
 use super::{Links, Term};
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::base::runtime::spawn;
-use crate::features::cluster::metadata_writer::refusal_of;
+use crate::features::cluster::leader::step_of;
 
 /// `mqadmin` waits for 5 s.
 const OUTCOME_WITHIN: Duration = Duration::from_secs(4);
@@ -31,31 +31,28 @@ enum Change {
     MakeRoom,
 }
 
-fn name_in(request: &RemotingCommand) -> &str {
-    request.ext_fields.get(NAME_FIELD).unwrap_or_default()
-}
-
 fn body<T: DeserializeOwned>(request: &RemotingCommand) -> Result<T, Refusal> {
-    from_json(&request.body.to_bytes()).map_err(|error| Refusal::invalid(error.to_string()))
+    from_json(&request.body.to_bytes()).map_err(Refusal::invalid)
 }
 
 impl Links {
     /// Handles `RAFT_UPDATE_LINK` (41014). The response has the new [`LinkConfig`].
     pub(crate) async fn update(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let secret = request.ext_fields.get(SECRET_FIELD).map(str::to_owned);
-        self.change(name_in(request), Change::Update(body(request)?, secret))
-            .await
+        let change = Change::Update(body(request)?, secret);
+        self.change(field(request, NAME_FIELD), change).await
     }
 
     /// Handles `RAFT_RESET_LINK` (41016).
     pub(crate) async fn reset(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        self.change(name_in(request), Change::Reset(body(request)?))
-            .await
+        let change = Change::Reset(body(request)?);
+        self.change(field(request, NAME_FIELD), change).await
     }
 
     /// Handles `RAFT_DELETE_LINK` (41017).
     pub(crate) async fn delete(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        self.change(name_in(request), Change::Delete).await
+        self.change(field(request, NAME_FIELD), Change::Delete)
+            .await
     }
 
     /// Drops the cursors of queues that are gone, and restarts the link if it had any.
@@ -73,23 +70,19 @@ impl Links {
                 true => Ok(()),
                 false => {
                     term.running.lock().remove(&name);
-                    let step = Step {
-                        writes,
-                        ..Step::default()
-                    };
-                    term.leadership.apply(step).await.map(drop)
+                    term.leadership.apply(step_of(writes)).await.map(drop)
                 }
             };
             if links.start_missing(&term).await.is_err() {
                 drop(gate);
                 links.start_all(&term).await;
             }
-            outcome.map_err(|error| refusal_of(&error))?;
+            outcome?;
             Ok(RemotingCommand::success().with_body(response))
         });
         match tokio::time::timeout(OUTCOME_WITHIN, done).await {
             Ok(Ok(outcome)) => outcome,
-            _ => Err(refusal_of(&ProposeError::Late {
+            _ => Err(Refusal::from(ProposeError::Late {
                 within_ms: OUTCOME_WITHIN.as_secs() * 1000,
             })),
         }
@@ -111,10 +104,8 @@ impl Links {
                 self.cx.names.broker
             ))),
             (Change::Update(change, secret), stored) => {
-                let (cursors, broker) = (
-                    rows::cursors(&self.cx.group, name).await?,
-                    &self.cx.names.broker,
-                );
+                let cursors = rows::cursors(&self.cx.group, name).await?;
+                let broker = &self.cx.names.broker;
                 let share = stored
                     .as_ref()
                     .map_or_else(|| broker.clone(), |it| it.share(&cursors, broker));
@@ -180,7 +171,7 @@ impl Links {
             _ => table::FEATURE_LEVEL_LINKS,
         };
         if level < needed {
-            return Err(refusal_of(&ProposeError::FeatureLevel { level, needed }));
+            return Err(ProposeError::FeatureLevel { level, needed }.into());
         }
         let old = stored.unwrap_or_else(|| StoredLink {
             config: LinkConfig {

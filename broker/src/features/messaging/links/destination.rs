@@ -62,12 +62,8 @@ impl Link {
                 .filter_map(|it| source.attributes.remove_entry(it));
             config.attributes.extend(attributes);
         }
-        let created = self
-            .links
-            .cx
-            .metadata
-            .apply(vec![Change::MissingTopic(config)])
-            .await;
+        let missing = vec![Change::MissingTopic(config)];
+        let created = self.links.cx.metadata.apply(missing).await;
         created.map_err(|it| format!("cannot create topic {}: {}", to.topic, it.remark))
     }
 

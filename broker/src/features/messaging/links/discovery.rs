@@ -116,10 +116,8 @@ impl Link {
             }
         }
         for group in &listing.route.queue_datas {
-            let (first, readable) = (
-                first_queue(topic, &group.broker_name),
-                group.read_queue_nums,
-            );
+            let first = first_queue(topic, &group.broker_name);
+            let readable = group.read_queue_nums;
             let to = Destination {
                 topic: Arc::clone(&target),
                 queues: readable.max(group.write_queue_nums),
@@ -195,13 +193,7 @@ impl Link {
                     complete_ms: self.links.cx.now_ms(),
                     ..Cursor::default()
                 };
-                queues.insert(
-                    queue,
-                    Progress {
-                        cursor,
-                        ..Progress::default()
-                    },
-                );
+                queues.insert(queue, Progress::at(cursor));
             }
         }
         None
@@ -211,16 +203,10 @@ impl Link {
     fn start_tasks(self: &Arc<Self>, found: &Found, tasks: &mut JoinSet<()>) -> Option<String> {
         let mut problem = None;
         for (queue, progress) in self.queues.lock().iter_mut() {
-            let SourceQueue {
-                topic,
-                broker_name: broker,
-                queue_id,
-            } = queue;
+            let (topic, broker, queue_id) = (&queue.topic, &queue.broker_name, &queue.queue_id);
             let (first, cursor) = (first_queue(topic, broker), &progress.cursor);
-            let (share, has_leader) = (
-                found.shares.get(&first),
-                self.source.leaders.borrow().contains_key(broker),
-            );
+            let share = found.shares.get(&first);
+            let has_leader = self.source.leaders.borrow().contains_key(broker);
             progress.presence = match share {
                 Some(it) if *queue_id < it.readable => Presence::Readable,
                 Some(it) if *queue_id < it.to.queues || !cursor.deleted => Presence::Hidden,

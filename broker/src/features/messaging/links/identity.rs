@@ -9,7 +9,6 @@
 use std::time::Duration;
 
 use raftmq_proto::random::random;
-use raftmq_raft::Step;
 use raftmq_store::term::is_new_history;
 use tokio::time::sleep;
 
@@ -17,7 +16,7 @@ use super::rows::StoredLink;
 use super::{Links, Term};
 use crate::base::request::Refusal;
 use crate::features::cluster::leader::broker_name::history;
-use crate::features::cluster::metadata_writer::refusal_of;
+use crate::features::cluster::leader::step_of;
 
 /// How often the log's ID is looked up until a new leader has stored it.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
@@ -52,12 +51,7 @@ impl Links {
             link.config.id = raftmq_link::next_id(&former, random());
         }
         link.history = history;
-        let step = Step {
-            writes: vec![link.write()],
-            ..Step::default()
-        };
-        let applied = term.leadership.apply(step).await;
-        applied.map_err(|error| refusal_of(&error))?;
+        term.leadership.apply(step_of(vec![link.write()])).await?;
         if link.config.id != former {
             tracing::warn!(
                 link = link.config.name,

@@ -87,6 +87,13 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    pub(super) fn at(cursor: Cursor) -> Progress {
+        Progress {
+            cursor,
+            ..Progress::default()
+        }
+    }
+
     pub(super) fn is_gone(&self) -> bool {
         matches!(self.presence, Presence::Deleted | Presence::Unwanted)
     }
@@ -151,15 +158,7 @@ impl Running {
         stored: StoredLink,
         cursors: Vec<(SourceQueue, Cursor)>,
     ) -> Result<Running, Refusal> {
-        let progress = |(queue, cursor)| {
-            (
-                queue,
-                Progress {
-                    cursor,
-                    ..Progress::default()
-                },
-            )
-        };
+        let progress = |(queue, cursor)| (queue, Progress::at(cursor));
         let link = Arc::new(Link {
             links: Arc::clone(links),
             leadership: term.leadership.clone(),

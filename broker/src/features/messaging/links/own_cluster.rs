@@ -24,11 +24,8 @@ const CHECK_WITHIN: Duration = Duration::from_secs(1);
 impl Links {
     /// Adds this leader's token to a response, if the request asks for it.
     pub(crate) fn identify(&self, request: &RemotingCommand, outcome: Outcome) -> Outcome {
-        match request
-            .ext_fields
-            .get(LEADER_FIELD)
-            .and_then(|_| self.term().ok())
-        {
+        let asked = request.ext_fields.get(LEADER_FIELD);
+        match asked.and_then(|_| self.term().ok()) {
             Some(term) => Ok(outcome?.with_field(LEADER_FIELD, &term.token)),
             None => outcome,
         }

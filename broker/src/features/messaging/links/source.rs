@@ -39,6 +39,9 @@ pub(super) struct Leader {
     pub(super) cluster: String,
 }
 
+/// A response, and the leader that has sent it.
+type Response = Result<(Leader, RemotingCommand), String>;
+
 pub(super) struct Source {
     /// `None` if the link needs TLS and this member has none: it never falls back to plain TCP.
     client: Option<Client>,
@@ -86,9 +89,7 @@ fn pull_request(
 
 impl Source {
     pub(super) fn new(link: &StoredLink, tls: Option<&Connector>) -> Source {
-        let StoredLink {
-            config, secret_key, ..
-        } = link;
+        let (config, secret_key) = (&link.config, &link.secret_key);
         let user = Some(&config.access_key).filter(|it| !it.is_empty());
         let options = ClientOptions {
             credentials: user.map(|user| Credentials::new(user, secret_key)),
@@ -108,11 +109,8 @@ impl Source {
     }
 
     fn nameservers(&self) -> Result<Servers<'_>, String> {
-        Ok(Servers::new(
-            self.client()?,
-            &self.nameservers,
-            RESPONSE_WITHIN,
-        ))
+        let client = self.client()?;
+        Ok(Servers::new(client, &self.nameservers, RESPONSE_WITHIN))
     }
 
     pub(super) async fn find_leaders(&self) -> Result<(), String> {
@@ -149,13 +147,18 @@ impl Source {
         listing.ok_or_else(|| format!("no nameserver of the source tells the route of {topic}"))
     }
 
+    /// [`ask_leader`](Self::ask_leader) for a small response.
+    async fn ask(&self, broker: &str, request: RemotingCommand) -> Response {
+        self.ask_leader(broker, request, RESPONSE_WITHIN).await
+    }
+
     /// Gives up as soon as another leader is known, as the old one may hang.
     async fn ask_leader(
         &self,
         broker: &str,
         request: RemotingCommand,
         within: Duration,
-    ) -> Result<(Leader, RemotingCommand), String> {
+    ) -> Response {
         let mut leaders = self.leaders.subscribe();
         let leader = leaders.borrow().get(broker).cloned();
         let leader = leader.ok_or_else(|| no_leader(broker))?;
@@ -180,26 +183,20 @@ impl Source {
             .with_field("topic", topic)
             .with_field("queueId", "0")
             .with_field(LEADER_FIELD, "true");
-        Ok(self.ask_leader(broker, request, RESPONSE_WITHIN).await?.1)
+        Ok(self.ask(broker, request).await?.1)
     }
 
     /// A topic's settings; `None` if the source does not tell them, as RocketMQ 4 does not.
     pub(super) async fn topic(&self, queue: &SourceQueue) -> Result<Option<TopicConfig>, String> {
         // Up to 4.9.0, an unknown request gets no response at all. An embedded broker reports no
         // version.
-        if (1..V5_0_0).contains(
-            &self
-                .identify(&queue.broker_name, &queue.topic)
-                .await?
-                .version,
-        ) {
+        let identity = self.identify(&queue.broker_name, &queue.topic).await?;
+        if (1..V5_0_0).contains(&identity.version) {
             return Ok(None);
         }
         let request = RemotingCommand::request(request::GET_TOPIC_CONFIG);
         let request = request.with_field("topic", &queue.topic);
-        let (leader, it) = self
-            .ask_leader(&queue.broker_name, request, RESPONSE_WITHIN)
-            .await?;
+        let (leader, it) = self.ask(&queue.broker_name, request).await?;
         match it.code {
             response::SUCCESS => Ok(TopicConfig::from_json(&it.body.to_bytes()).ok()),
             response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
@@ -234,26 +231,19 @@ impl Source {
             boundary_type: None,
         };
         let request = RemotingCommand::request(code).with_header(&header);
-        let (leader, it) = self
-            .ask_leader(&queue.broker_name, request, RESPONSE_WITHIN)
-            .await?;
+        let (leader, it) = self.ask(&queue.broker_name, request).await?;
         let header = SearchOffsetResponseHeader::decode(&it.ext_fields).ok();
         let header = header.filter(|_| it.code == response::SUCCESS);
-        offset(
-            header
-                .ok_or_else(|| Failure::rejected(&leader.address, &it))?
-                .offset,
-        )
+        let header = header.ok_or_else(|| Failure::rejected(&leader.address, &it))?;
+        offset(header.offset)
     }
 
     /// Whether the leader itself says that it lacks the topic. A route does not tell: a nameserver
     /// that has just restarted has none. Only for a pull do all versions of RocketMQ say so.
     pub(super) async fn lacks_topic(&self, queue: &SourceQueue) -> bool {
         let request = pull_request(&self.consumer_group, queue, (0, 1, 0), (None, 1));
-        let asked = self.ask_leader(&queue.broker_name, request, RESPONSE_WITHIN);
-        asked
-            .await
-            .is_ok_and(|(_, it)| it.code == response::TOPIC_NOT_EXIST)
+        let asked = self.ask(&queue.broker_name, request).await;
+        asked.is_ok_and(|(_, it)| it.code == response::TOPIC_NOT_EXIST)
     }
 
     /// Commits an offset of another consumer group; the inner error is the source's rejection. It
@@ -266,8 +256,7 @@ impl Source {
     ) -> Result<Result<(), String>, String> {
         let request = pull_request(group, queue, (next, 1, 0), (Some(next), 1));
         let request = request.with_field(PULL_FIELD, "true");
-        let asked = self.ask_leader(&queue.broker_name, request, RESPONSE_WITHIN);
-        let (leader, it) = asked.await?;
+        let (leader, it) = self.ask(&queue.broker_name, request).await?;
         match it.code {
             code if Pulled::is_served(code) => Ok(Ok(())),
             response::NO_PERMISSION | response::SUBSCRIPTION_GROUP_NOT_EXIST => {
@@ -284,14 +273,9 @@ impl Source {
         let request = request
             .with_field("consumerGroup", group)
             .with_body(to_json(&topics));
-        let asked = self.ask_leader(broker, request, RESPONSE_WITHIN).await;
-        let is_done = |code| {
-            matches!(
-                code,
-                response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED
-            )
-        };
-        asked.is_ok_and(|(_, it)| is_done(it.code))
+        let asked = self.ask(broker, request).await;
+        let done = [response::SUCCESS, response::REQUEST_CODE_NOT_SUPPORTED];
+        asked.is_ok_and(|(_, it)| done.contains(&it.code))
     }
 
     /// Also commits `copied_to` as the offset of the link's consumer group. Returns the name of the

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use raftmq_link::own_consumer_group;
-use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::link::{LinkStatus, NAME_FIELD, QueueStatus};
 
@@ -11,7 +10,7 @@ use super::Links;
 use super::link::{Link, Progress};
 use super::rows::Totals;
 use super::source::{HOLD, RESPONSE_WITHIN};
-use crate::base::request::Outcome;
+use crate::base::request::{Outcome, json_response};
 
 const DIVERGED: &str = "the source no longer has the message that was copied last";
 
@@ -137,15 +136,10 @@ impl Links {
             None => self.statuses(),
             Some(name) => {
                 let running = term.running.lock();
-                vec![
-                    running
-                        .get(name)
-                        .ok_or_else(|| self.unknown(name))?
-                        .link
-                        .status(true),
-                ]
+                let running = running.get(name).ok_or_else(|| self.unknown(name))?;
+                vec![running.link.status(true)]
             }
         };
-        Ok(RemotingCommand::success().with_body(to_json(&statuses)))
+        json_response(&statuses)
     }
 }

@@ -25,7 +25,7 @@ use super::job::Job;
 use super::sends::check_name;
 use crate::base::access::{Action, Resource};
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, Refusal, header, wire};
+use crate::base::request::{Outcome, Refusal, header, json_response, wire};
 use crate::base::runtime::spawn_blocking;
 use crate::features::messaging::receive::replied;
 
@@ -34,10 +34,6 @@ const LISTED_MAX: usize = 10_000;
 const PAGE_MAX: usize = 1000;
 /// A group's lag may take a pass over a million rows, so few are read at a time.
 static READERS: Semaphore = Semaphore::const_new(2);
-
-fn json(body: Vec<u8>) -> Outcome {
-    Ok(RemotingCommand::success().with_body(body))
-}
 
 fn at_most(wanted: i32, max: usize) -> usize {
     usize::try_from(wanted).unwrap_or(0).min(max)
@@ -113,7 +109,7 @@ impl Lites {
         }
         let mut total = raftmq_lite::Counts::default();
         self.statuses().iter().for_each(|it| total += it.1.counts);
-        let info = BrokerLiteInfo {
+        json_response(&BrokerLiteInfo {
             cq_table_size: wire(total.lite_topics + topics.len() as u64),
             current_lmq_num: wire(total.lite_topics),
             event_map_size: wire(total.clients),
@@ -124,22 +120,20 @@ impl Lites {
             order_info_count: wire(total.in_flight),
             store_type: "default".to_owned(),
             topic_meta,
-        };
-        json(info.to_json())
+        })
     }
 
     /// Handles `GET_PARENT_TOPIC_INFO` (200075).
     pub(crate) async fn parent_info(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let GetParentTopicInfoRequestHeader { topic } = header(request)?;
         let count = self.view(&topic, |view| Ok(view.lite_topics())).await?;
-        let info = ParentTopicInfo {
+        json_response(&ParentTopicInfo {
             groups: self.groups_by_parent().remove(&topic).unwrap_or_default(),
             lite_topic_count: wire(count),
             lmq_num: wire(self.lite_topics()),
             ttl: lite::expiration_minutes(&*self.parent(&topic)?),
             topic,
-        };
-        json(info.to_json())
+        })
     }
 
     /// Handles `GET_LITE_TOPIC_INFO` (200076).
@@ -160,14 +154,13 @@ impl Lites {
                     group: group.clone(),
                 })
         });
-        let info = LiteTopicInfo {
+        json_response(&LiteTopicInfo {
             lite_topic: header.lite_topic,
             parent_topic: header.parent_topic,
             sharding_to_broker: head.is_some(),
             subscriber: subscribers.collect(),
             topic_offset: offsets(head.unwrap_or_default()),
-        };
-        json(info.to_json())
+        })
     }
 
     /// Handles `GET_LITE_CLIENT_INFO` (200077).
@@ -176,10 +169,8 @@ impl Lites {
         let (topic, max) = (&header.parent_topic, at_most(header.max_count, LISTED_MAX));
         self.parent(topic)?;
         self.bound(&header.group, topic)?;
-        let consumer = (
-            Arc::<str>::from(&*header.group),
-            Arc::<str>::from(&*header.client_id),
-        );
+        let consumer: (Arc<str>, Arc<str>) =
+            (Arc::from(&*header.group), Arc::from(&*header.client_id));
         let (reply, times) = oneshot::channel();
         self.send(topic, Job::Times(consumer.clone(), reply))?;
         let times = replied(times, Duration::ZERO).await?;
@@ -189,7 +180,7 @@ impl Lites {
         let found = read.await?.or_else(|| times.map(|_| (0, Vec::new())));
         let queues =
             |names: &[String]| names.iter().map(|it| lite::queue_name(topic, it)).collect();
-        let info = LiteClientInfo {
+        json_response(&LiteClientInfo {
             last_access_time: times.map_or(-1, |it| it.0),
             last_consume_time: times.map_or(0, |it| it.1),
             lite_topic_count: found.as_ref().map_or(-1, |it| it.0.into()),
@@ -197,8 +188,7 @@ impl Lites {
             client_id: header.client_id,
             group: header.group,
             parent_topic: header.parent_topic,
-        };
-        json(info.to_json())
+        })
     }
 
     /// Handles `GET_LITE_GROUP_INFO` (200078). It shows names of a parent that the request omits.
@@ -229,7 +219,7 @@ impl Lites {
             }
             Ok(info)
         });
-        json(read.await?.to_json())
+        json_response(&read.await?)
     }
 
     /// The store time of a group's oldest unconsumed message.
@@ -276,7 +266,7 @@ impl Lites {
             }
             Ok(page)
         });
-        json(read.await?.to_json())
+        json_response(&read.await?)
     }
 }
 

@@ -35,7 +35,6 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::lite::{self, CONSUMER_FIELD, NAME_FIELD};
 use raftmq_proto::table::FEATURE_LEVEL_LITE;
-use raftmq_raft::Step;
 use raftmq_store::Arrival;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -44,7 +43,7 @@ use tokio::time::sleep;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::context::Context;
-use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::leader::{LeaderService, Leadership, step_of};
 use crate::features::cluster::metadata_writer::require_level;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::receive::deposed;
@@ -157,8 +156,7 @@ pub(crate) fn is_lite(request: &RemotingCommand) -> bool {
 impl Lites {
     /// The settings of a topic that is a parent.
     fn parent(&self, topic: &str) -> Result<Arc<TopicConfig>, Refusal> {
-        let config = self.cx.state().topic(topic);
-        let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
+        let config = self.cx.existing_topic(topic)?;
         if !lite::is_parent(&config) {
             return Err(Refusal::invalid(format!(
                 "the topic [{topic}] message type not match: lite topics need a parent with the \
@@ -345,10 +343,7 @@ impl Lites {
                     self.wake_all();
                 }
                 Ok(writes) => {
-                    let step = Step {
-                        writes,
-                        ..Step::default()
-                    };
+                    let step = step_of(writes);
                     match leadership.apply(step).await {
                         Ok(_) => from = next,
                         Err(_) => sleep(RETRY_PAUSE).await,

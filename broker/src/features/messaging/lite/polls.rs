@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftmq_lite::{Parent, Txn};
-use raftmq_proto::code::response;
 
 use super::dead_letters::Dead;
 use super::job::{Consumer, Poll, Polled};
@@ -242,7 +241,7 @@ impl Desk {
             return Ok(());
         }
         let text = format!("group {group} may no longer read topic {}", self.topic);
-        Err(Refusal::new(response::NO_PERMISSION, text))
+        Err(Refusal::forbidden(text))
     }
 
     fn serve(

@@ -25,7 +25,7 @@ use super::sends::check_name;
 use super::subscribe::{BODY_BYTES_MAX, NAME_BYTES, check_client, with_evicted};
 use crate::base::limits::check_length;
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, field, header, json_body};
 use crate::features::cluster::metadata_writer::tombstones;
 use crate::features::messaging::pull::HOLD_MAX_MS;
 use crate::features::messaging::receive::polls::{
@@ -35,10 +35,6 @@ use crate::features::messaging::receive::receipts::{invisible_time, receipt};
 use crate::features::messaging::receive::{changed, replied};
 use crate::features::messaging::traces::{self, Consumed};
 use crate::queues::MessageCopy;
-
-fn field<'a>(request: &'a RemotingCommand, name: &str) -> &'a str {
-    request.ext_fields.get(name).unwrap_or_default()
-}
 
 /// What a trace knows a delivery by.
 fn traced(place: Place, pop_time: i64) -> raftmq_pop::Receipt {
@@ -54,11 +50,8 @@ impl Lites {
     /// Checks an ordinary pop. A gRPC receive does not say whether it is that of a lite consumer,
     /// and its front may have taken it for an ordinary one. It would get everyone's lite topics.
     pub(crate) fn check_ordinary(&self, pop: &RemotingCommand) -> Result<(), Refusal> {
-        let (state, group, topic) = (
-            self.cx.state(),
-            field(pop, "consumerGroup"),
-            field(pop, "topic"),
-        );
+        let state = self.cx.state();
+        let (group, topic) = (field(pop, "consumerGroup"), field(pop, "topic"));
         let is_parent = state.topic(topic).is_some_and(|it| lite::is_parent(&it));
         let Some(config) = is_parent.then(|| state.group(group)).flatten() else {
             return Ok(());
@@ -71,7 +64,7 @@ impl Lites {
              topic {topic}; use a lite consumer with {}={topic}, or another group",
             lite::BIND_TOPIC
         );
-        Err(Refusal::new(response::NO_PERMISSION, text))
+        Err(Refusal::forbidden(text))
     }
 
     /// Handles `POP_LITE_MESSAGE` (200070), and `NOTIFICATION` (200054) for a lite consumer.
@@ -125,7 +118,7 @@ impl Lites {
         let config = self.bound(group, topic)?;
         if !config.consume_enable {
             let text = format!("subscription group no permission, {group}");
-            return Err(Refusal::new(response::NO_PERMISSION, text));
+            return Err(Refusal::forbidden(text));
         }
         let attempts_max = u32::try_from(config.retry_max_times).unwrap_or(0) + 1;
         let held = Duration::from_millis(u64::try_from(poll_ms).unwrap_or(0).min(HOLD_MAX_MS));
@@ -162,12 +155,8 @@ impl Lites {
 
     fn respond(&self, request: &PopLiteMessageRequestHeader, polled: Polled) -> Outcome {
         let (popped, topic) = (polled.popped, Arc::<str>::from(&*request.topic));
-        let retries = Vec::from_iter(
-            popped
-                .messages
-                .iter()
-                .map(|it| (it.attempts - 1).to_string()),
-        );
+        let retries = popped.messages.iter().map(|it| it.attempts - 1);
+        let retries = Vec::from_iter(retries.map(|it| it.to_string()));
         let retried = popped.messages.iter().filter(|it| it.attempts > 1).count();
         self.shared.redelivered.fetch_add(retried as u64, Relaxed);
         let records = popped.messages.iter().map(|it| delivered(it, &topic));
@@ -276,10 +265,7 @@ impl Lites {
         self.parent(topic)?;
         self.bound(group, topic)?;
         check_length("the body", request.body.len(), BODY_BYTES_MAX)?;
-        let body = LiteRenewals::from_json(&request.body.to_bytes());
-        let all = body
-            .map_err(|error| Refusal::invalid(format!("malformed receipts: {error}")))?
-            .receipts;
+        let all = json_body::<LiteRenewals>(request, "receipts")?.receipts;
         if all.len() > RECEIPTS_MAX {
             let text = format!(
                 "{} receipts are not allowed: at most {RECEIPTS_MAX}",

@@ -24,6 +24,7 @@ use super::polls::Polls;
 use super::store::Applied;
 use super::{Lites, Status, subscribe};
 use crate::base::request::Refusal;
+use crate::base::time::millis;
 use crate::features::messaging::receive::Reply;
 use crate::features::messaging::receive::receipts::handle_fault;
 
@@ -154,7 +155,7 @@ impl Desk {
     pub(super) fn now(&self) -> Now {
         Now {
             wall_ms: self.lites.cx.now_ms(),
-            steady_ms: ms(self.born.elapsed()),
+            steady_ms: millis(self.born.elapsed()),
         }
     }
 
@@ -350,7 +351,7 @@ impl Desk {
                      ones",
                     self.topic
                 );
-                Ok(Err(Refusal::new(response::NO_PERMISSION, text)))
+                Ok(Err(Refusal::forbidden(text)))
             }
             Ok(config) => parent.open(txn, group, Settings::of(&config)).map(Ok),
             Err(refusal) => Ok(Err(refusal)),
@@ -367,7 +368,7 @@ impl Desk {
         if !self.syncs.is_empty() {
             return;
         }
-        for (group, client) in parent.silent_since(self.now().steady_ms - ms(timeout)) {
+        for (group, client) in parent.silent_since(self.now().steady_ms - millis(timeout)) {
             if !self.polls.has_client(&group, &client) {
                 self.syncs.push_back(Box::new(Subscribe {
                     group,
@@ -432,7 +433,7 @@ impl Desk {
         let topic = self.lites.cx.state().topic(&self.topic);
         let minutes = topic.map_or(-1, |it| lite::expiration_minutes(&it));
         let age_min = self.lites.cx.config.retention.get().lite_expiration_min;
-        let age_ms = (i64::from(minutes) * 60_000).max(ms(age_min));
+        let age_ms = (i64::from(minutes) * 60_000).max(millis(age_min));
         let expired_ms = (minutes > 0).then(|| self.now().wall_ms.saturating_sub(age_ms));
         if self.sweep.is_none() {
             let removed = store.removed();
@@ -490,8 +491,4 @@ impl Desk {
             fault: parent.is_stalled().then(|| stalled().to_owned()),
         }
     }
-}
-
-fn ms(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

@@ -29,7 +29,6 @@ use crate::base::limits::{self, Level, Usage};
 use crate::base::request::Refusal;
 use crate::base::tables::Table;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::metadata_writer::refusal_of;
 
 /// A lock not renewed for this long is free. Clients renew theirs every 20 s and stop trusting one after 30 s.
 const LOCK_LIFE: Duration = Duration::from_secs(60);
@@ -466,10 +465,8 @@ impl Locks {
         // In a later term another leader may have granted these queues.
         self.group
             .submit(Submission::OpsInTerm(term, ops), Box::new(done));
-        match self.group.outcome(outcome, OUTCOME_WITHIN).await {
-            Ok(_applied) => Ok(()),
-            Err(error) => Err(refusal_of(&error)),
-        }
+        self.group.outcome(outcome, OUTCOME_WITHIN).await?;
+        Ok(())
     }
 
     fn settle(&self, term: u64, marked: &[(String, MessageQueue)]) {

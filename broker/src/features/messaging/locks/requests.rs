@@ -6,16 +6,15 @@ use raftmq_proto::body::{LockBatchRequestBody, LockBatchResponseBody};
 use raftmq_proto::frame::RemotingCommand;
 
 use super::Locks;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, json_response};
 
 impl Locks {
     /// Handles `LOCK_BATCH_MQ` (41). The caller has confirmed that this member still leads.
     pub(crate) async fn handle_lock(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let held = self.lock(claim(request)?).await?;
-        let body = LockBatchResponseBody {
+        json_response(&LockBatchResponseBody {
             lock_ok_mq_set: held.into_iter().collect(),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 
     /// Handles `UNLOCK_BATCH_MQ` (42).

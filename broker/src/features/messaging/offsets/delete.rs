@@ -13,7 +13,7 @@ use super::reset::DELETES_PER_ENTRY;
 use super::{Offsets, rows_with_prefix};
 use crate::base::request::Refusal;
 use crate::features::cluster::lifecycle::RESIZES;
-use crate::features::cluster::metadata_writer::{Change, refusal_of};
+use crate::features::cluster::metadata_writer::Change;
 
 impl Offsets {
     /// Deletes a topic and resets its consumer groups to offset 0, so that they skip nothing if
@@ -92,8 +92,7 @@ impl Offsets {
             this.pulled.lock().remove_group(&group);
             this.resets.remove_group(&group);
             while let Some(op) = this.delete_next_rows(&group)? {
-                let deleted = this.propose(term, vec![op]).await;
-                deleted.map_err(|error| refusal_of(&error))?;
+                this.propose(term, vec![op]).await?;
             }
             Ok(())
         })

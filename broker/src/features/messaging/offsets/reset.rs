@@ -29,10 +29,10 @@ use super::pending_offsets::{self, OffsetKey};
 use super::usage::MeteredMap;
 use super::{Offsets, broadcast};
 use crate::base::limits;
-use crate::base::request::{Outcome, PendingRequest, Refusal, header, wire};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header, json_response, wire};
 use crate::base::runtime::spawn;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
+use crate::features::cluster::metadata_writer::propose_in_term;
 use crate::queues::{self};
 
 /// Queues whose offsets are searched concurrently: each may need a request to the archive.
@@ -168,7 +168,7 @@ impl Offsets {
             [] => self.send_to(offsets).await?,
             consumers => broadcast::notify(consumers, &header, body.to_json())?,
         }
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        json_response(&body)
     }
 
     /// The offset of a queue that a request for a reset asks for.
@@ -275,8 +275,7 @@ impl Offsets {
             this.cursor_deletions.send_replace(());
             drop(tell.send(outcome));
         });
-        let outcome = self.cx.group.outcome(outcome, DONE_WITHIN).await;
-        outcome.map_err(|error| refusal_of(&error))?
+        self.cx.group.outcome(outcome, DONE_WITHIN).await?
     }
 
     /// Writes the rows and the offsets of new resets in one entry, and redirects the consumers.
@@ -302,8 +301,7 @@ impl Offsets {
         let new = offsets.iter().zip(&stored).filter(|(_, at)| at.is_none());
         let new = new.map(|((key, _), _)| key.usage()).sum();
         self.admit(&self.pending_offsets.lock(), new)?;
-        let applied = self.propose(term, ops).await;
-        applied.map_err(|error| refusal_of(&error))?;
+        self.propose(term, ops).await?;
         self.announce(
             offsets
                 .into_iter()

@@ -1,5 +1,6 @@
 //! Requests that use a receipt handle: acks, changes of the invisible time, and renewals.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use raftmq_pop::rows::RETRY_QUEUES;
@@ -16,7 +17,7 @@ use tokio::sync::oneshot;
 use super::Pops;
 use super::job::{Job, Receipts};
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, Refusal, header, is_from_front};
+use crate::base::request::{Outcome, Refusal, header, is_from_front, json_body};
 use crate::features::messaging::receive::changed;
 use crate::features::messaging::receive::receipts::{
     handle_fault, invisible_time, malformed, receipt,
@@ -37,12 +38,9 @@ pub(super) fn rejection(receipt: Receipt, error: HandleError) -> Refusal {
 impl Pops {
     fn check_queue(&self, group: &str, topic: &str, queue: i32) -> Result<(), Refusal> {
         self.check_level()?;
-        let config = self.cx.state().topic(topic);
-        let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
-        self.cx
-            .state()
-            .group(group)
-            .ok_or_else(|| Refusal::no_group(group))?;
+        let config = self.cx.existing_topic(topic)?;
+        let known = self.cx.state().group(group);
+        known.ok_or_else(|| Refusal::no_group(group))?;
         // Open messages outlast a reduction of the topic's queues.
         let queues = config.read_queue_nums;
         if (0..queues).contains(&queue)
@@ -68,17 +66,12 @@ impl Pops {
         self.check_queue(group, topic, header.queue_id)?;
         let (receipt, _) = receipt(request, &header.extra_info, header.queue_id, header.offset)?;
         let (reply, outcome) = oneshot::channel();
-        let job = match header.dead_letter {
-            Some(true) => Job::DeadLetter(receipt, reply),
-            _ => Job::Ack(Box::new(std::iter::once(receipt)), reply),
+        let (job, how) = match header.dead_letter {
+            Some(true) => (Job::DeadLetter(receipt, reply), Consumed::Failed),
+            _ => (Job::Ack(Box::new(once(receipt)), reply), Consumed::Acked),
         };
         self.send(group, topic, job)?;
         changed(outcome).await?;
-        let how = if header.dead_letter == Some(true) {
-            Consumed::Failed
-        } else {
-            Consumed::Acked
-        };
         self.traces
             .consumed(request, by.address, (group, topic), [(receipt, how)]);
         Ok(RemotingCommand::success())
@@ -170,9 +163,7 @@ fn batches(request: &RemotingCommand) -> Result<Vec<(BatchAck, Receipts)>, Refus
     if request.body.len() > BATCH_BYTES_MAX {
         return Err(too_large());
     }
-    let body = BatchAckMessageRequestBody::from_json(&request.body.to_bytes());
-    let body =
-        body.map_err(|error| Refusal::invalid(format!("malformed batch of acks: {error}")))?;
+    let body: BatchAckMessageRequestBody = json_body(request, "batch of acks")?;
     if body.acks.is_empty() {
         return Err(Refusal::new(response::NO_MESSAGE, "the batch has no acks"));
     }

@@ -7,14 +7,13 @@ use raftmq_proto::body::{
     MessageRequestModeSerializeWrapper, QueryAssignmentRequestBody, QueryAssignmentResponseBody,
     SetMessageRequestModeRequestBody as Mode,
 };
-use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_proto::table::{self, POP_MODES};
 
 use super::Pops;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, json_body, json_response};
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::messaging::offsets::rows_with_prefix;
@@ -48,31 +47,23 @@ impl Pops {
 
     /// Handles `SET_MESSAGE_REQUEST_MODE` (401).
     pub(crate) async fn set_mode(&self, request: &RemotingCommand) -> Outcome {
-        let mode = Mode::from_json(&request.body.to_bytes());
-        let mode =
-            mode.map_err(|error| Refusal::invalid(format!("malformed request mode: {error}")))?;
+        let mode: Mode = json_body(request, "request mode")?;
         let (group, topic) = (&mode.consumer_group, &mode.topic);
         self.check_level()?;
         if name::is_retry_topic(topic) {
             let text = "retry topic is not allowed to set mode";
-            return Err(Refusal::new(response::NO_PERMISSION, text));
+            return Err(Refusal::forbidden(text));
         }
-        self.cx
-            .state()
-            .topic(topic)
-            .ok_or_else(|| Refusal::no_topic(topic))?;
+        self.cx.existing_topic(topic)?;
         self.subscriptions.group_for(group, topic).await?;
         if self.stored_mode(group, topic)?.is_none() && self.modes()?.len() >= MODES_MAX {
             let text = format!(
                 "the limit of {MODES_MAX} request modes is reached; use defaultMessageRequestMode"
             );
-            return Err(Refusal::new(response::NO_PERMISSION, text));
+            return Err(Refusal::forbidden(text));
         }
-        let writes = vec![Write::put(
-            POP_MODES,
-            mode_key(group, topic),
-            mode.to_json(),
-        )];
+        let key = mode_key(group, topic);
+        let writes = vec![Write::put(POP_MODES, key, mode.to_json())];
         let change = Change::Do(Op::Step(Step { records: 0, writes }));
         self.cx.metadata.apply(vec![change]).await?;
         Ok(RemotingCommand::success())
@@ -87,7 +78,7 @@ impl Pops {
                 .or_default()
                 .insert(mode.consumer_group.clone(), mode);
         }
-        Ok(RemotingCommand::success().with_body(all.to_json()))
+        json_response(&all)
     }
 
     /// Handles `QUERY_ASSIGNMENT` (400).
@@ -96,9 +87,7 @@ impl Pops {
         request: &RemotingCommand,
         cluster: &TopicPropagation,
     ) -> Outcome {
-        let asked = QueryAssignmentRequestBody::from_json(&request.body.to_bytes());
-        let asked = asked
-            .map_err(|error| Refusal::invalid(format!("malformed assignment request: {error}")))?;
+        let asked: QueryAssignmentRequestBody = json_body(request, "assignment request")?;
         let (group, topic) = (&asked.consumer_group, &asked.topic);
         let (mut mode, mut shared) = {
             let config = self.cx.config.pull.get();
@@ -118,13 +107,8 @@ impl Pops {
             Some(queues) => {
                 let ids = self.subscriptions.clients.ids_of(group).await;
                 let shared = (mode == MessageRequestMode::Pop).then_some(shared);
-                allocate(
-                    &queues,
-                    &ids,
-                    &asked.client_id,
-                    &asked.strategy_name,
-                    shared,
-                )?
+                let (client, strategy) = (&asked.client_id, &asked.strategy_name);
+                allocate(&queues, &ids, client, strategy, shared)?
             }
             None => None,
         };
@@ -132,10 +116,9 @@ impl Pops {
             message_queue,
             mode,
         };
-        let body = QueryAssignmentResponseBody {
+        json_response(&QueryAssignmentResponseBody {
             message_queue_assignments: queues.map(|it| it.into_iter().map(assigned).collect()),
-        };
-        Ok(RemotingCommand::success().with_body(body.to_json()))
+        })
     }
 }
 

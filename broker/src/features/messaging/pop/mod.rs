@@ -41,7 +41,7 @@ use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::base::limits::Level;
-use crate::base::request::{Outcome, Refusal, header};
+use crate::base::request::{Outcome, Refusal, header, json_response};
 use crate::base::time::next_tick;
 use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
@@ -151,7 +151,7 @@ impl Pops {
             "POP needs feature level {needed}, and the group has {level} until all its members run \
              this version without raftFeatureLevelMax (see mqadmin memberStatus)"
         );
-        Err(Refusal::new(response::NO_PERMISSION, text).because(Reason::Unsupported))
+        Err(Refusal::forbidden(text).because(Reason::Unsupported))
     }
 
     /// Gives a job to a subscription's owner, which is started if necessary.
@@ -183,7 +183,7 @@ impl Pops {
             let text = format!(
                 "the limit of {SUBSCRIPTIONS_MAX} POP subscriptions is reached; add a broker group"
             );
-            return Err(Refusal::new(response::NO_PERMISSION, text));
+            return Err(Refusal::forbidden(text));
         }
         let (jobs, inbox) = mpsc::channel(MAILBOX_MAX);
         let mailbox = Arc::new(Mailbox::new(jobs));
@@ -260,7 +260,7 @@ impl Pops {
             let lag = replied(lag, Duration::ZERO).await?;
             stats.topics.insert(topic, lag);
         }
-        Ok(RemotingCommand::success().with_body(stats.to_json()))
+        json_response(&stats)
     }
 
     /// How far all of a group's subscriptions have consumed a queue of its retry topic. They share

@@ -28,6 +28,7 @@ use super::registry::Mailbox;
 use super::source::Stored;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::millis;
 use crate::features::cluster::leader::Leadership;
 use crate::features::messaging::offsets::rows_with_prefix;
 use crate::features::messaging::receive::{Reply, deposed, failure};
@@ -122,7 +123,7 @@ impl Owner {
     pub(super) fn now(&self) -> Now {
         Now {
             wall_ms: self.pops.cx.now_ms(),
-            steady_ms: i64::try_from(self.born.elapsed().as_millis()).unwrap_or(i64::MAX),
+            steady_ms: millis(self.born.elapsed()),
         }
     }
 

@@ -43,7 +43,7 @@ impl Owner {
                     "group {} may no longer read topic {}",
                     self.group, self.topic
                 );
-                Err(Refusal::new(response::NO_PERMISSION, text))
+                Err(Refusal::forbidden(text))
             }
             (None, _) => Err(Refusal::no_topic(&self.topic)),
             (_, None) => Err(Refusal::no_group(&self.group)),

@@ -49,18 +49,18 @@ impl Pops {
         queue: i32,
     ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
         self.check_level()?;
-        let forbidden = |text: String| Err(Refusal::new(response::NO_PERMISSION, text));
         let rules = &self.subscriptions.rules;
         if !perm::is_readable(rules.send.get().permission) {
-            return forbidden(format!(
+            return Err(Refusal::forbidden(format!(
                 "the broker[{}] pop message is forbidden",
                 rules.host
-            ));
+            )));
         }
-        let config = self.cx.state().topic(topic);
-        let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
+        let config = self.cx.existing_topic(topic)?;
         if !perm::is_readable(config.perm) {
-            return forbidden(format!("the topic[{topic}] peeking message is forbidden"));
+            return Err(Refusal::forbidden(format!(
+                "the topic[{topic}] peeking message is forbidden"
+            )));
         }
         if queue >= config.read_queue_nums {
             return Err(Refusal::invalid(format!(
@@ -70,7 +70,9 @@ impl Pops {
         }
         let known = self.subscriptions.group_for(group, topic).await?;
         if !known.consume_enable {
-            return forbidden(format!("subscription group no permission, {group}"));
+            return Err(Refusal::forbidden(format!(
+                "subscription group no permission, {group}"
+            )));
         }
         if !known.consume_message_orderly && is_of_type(&config, "FIFO") {
             log_limited!(

@@ -105,7 +105,7 @@ impl PullProcessor {
                         %error,
                         "cannot read from the archive"
                     );
-                    return pull.pending.refuse(Refusal::error(error.to_string()));
+                    return pull.pending.refuse(Refusal::error(error));
                 }
             };
             let Some(pull) = processor.check_again(pull) else {

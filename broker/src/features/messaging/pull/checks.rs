@@ -35,7 +35,7 @@ pub(crate) struct PullRefusal {
 impl PullRefusal {
     fn forbidden(by: i32, remark: String) -> PullRefusal {
         PullRefusal {
-            refusal: Refusal::new(response::NO_PERMISSION, remark),
+            refusal: Refusal::forbidden(remark),
             forbidden: Some(by),
         }
     }
@@ -120,55 +120,41 @@ pub(crate) fn check(
         );
         return Err(PullRefusal::forbidden(FORBIDDEN_BROKER, text));
     }
+    let name = &header.consumer_group;
     let Some(group) = facts.group else {
-        let text = format!(
-            "subscription group [{}] does not exist",
-            header.consumer_group
-        );
+        let text = format!("subscription group [{name}] does not exist");
         return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text).into());
     };
     if !group.consume_enable {
-        let text = format!(
-            "subscription group no permission, {}",
-            header.consumer_group
-        );
+        let text = format!("subscription group no permission, {name}");
         return Err(PullRefusal::forbidden(FORBIDDEN_GROUP, text));
     }
     let Some(topic) = facts.topic else {
-        let text = format!("topic[{}] not exist, apply first please!", header.topic);
-        return Err(Refusal::new(response::TOPIC_NOT_EXIST, text).into());
+        return Err(Refusal::no_topic(&header.topic).into());
     };
     if !perm::is_readable(topic.perm) {
         let text = format!("the topic[{}] pulling message is forbidden", header.topic);
         return Err(PullRefusal::forbidden(FORBIDDEN_TOPIC, text));
     }
     if header.queue_id < 0 || header.queue_id >= topic.read_queue_nums {
-        return Err(Refusal::new(
-            response::INVALID_PARAMETER,
-            format!(
-                "queueId[{}] is illegal, topic:[{}] topicConfig.readQueueNums:[{}]",
-                header.queue_id, header.topic, topic.read_queue_nums
-            ),
-        )
+        return Err(Refusal::invalid(format!(
+            "queueId[{}] is illegal, topic:[{}] topicConfig.readQueueNums:[{}]",
+            header.queue_id, header.topic, topic.read_queue_nums
+        ))
         .into());
     }
     let ((filter, expression), subscription_len) =
         if pull_sys_flag::has_subscription(header.sys_flag) {
-            let length = header.subscription.as_ref().map_or(0, String::len);
             let text = header.subscription.as_deref().unwrap_or_default();
-            (
-                filter_of(rules, header.expression_type.as_deref(), text)?,
-                length,
-            )
+            let kind = header.expression_type.as_deref();
+            (filter_of(rules, kind, text)?, text.len())
         } else {
             let registered = facts.registered.as_ref();
             let length = registered
                 .and_then(|group| group.subscription.as_ref())
                 .map_or(0, |subscription| subscription.sub_string.len());
-            (
-                filter_of_group(rules, header, &group, facts.registered)?,
-                length,
-            )
+            let filter = filter_of_group(rules, header, &group, facts.registered)?;
+            (filter, length)
         };
     Ok(Allowed {
         group,
@@ -185,12 +171,10 @@ fn filter_of_group(
     group: &SubscriptionGroupConfig,
     registered: Option<GroupSubscription>,
 ) -> Result<MessageFilter, PullRefusal> {
+    let rejected = |code, remark: &str| Err(Refusal::new(code, remark).into());
     let Some(registered) = registered else {
-        return Err(Refusal::new(
-            response::SUBSCRIPTION_NOT_EXIST,
-            "the consumer's group info not exist",
-        )
-        .into());
+        let text = "the consumer's group info not exist";
+        return rejected(response::SUBSCRIPTION_NOT_EXIST, text);
     };
     if !group.consume_broadcast_enable && registered.message_model == MessageModel::Broadcasting {
         let text = format!(
@@ -200,11 +184,8 @@ fn filter_of_group(
         return Err(PullRefusal::forbidden(FORBIDDEN_BROADCAST, text));
     }
     let Some(subscription) = registered.subscription else {
-        return Err(Refusal::new(
-            response::SUBSCRIPTION_NOT_EXIST,
-            "the consumer's subscription not exist",
-        )
-        .into());
+        let text = "the consumer's subscription not exist";
+        return rejected(response::SUBSCRIPTION_NOT_EXIST, text);
     };
     // A subscription to everything serves a client with a newer version until its next heartbeat: the newer one can only ask for less, and
     // clients filter again. A refusal would leave the client without messages for up to 30 s. Clients filter by tag only, so one that
@@ -213,11 +194,8 @@ fn filter_of_group(
     let by_tag = by_tag.is_empty() || by_tag == EXPRESSION_TAG;
     let everything = subscription.sub_string == "*" && by_tag;
     if subscription.sub_version < header.sub_version && !everything {
-        return Err(Refusal::new(
-            response::SUBSCRIPTION_NOT_LATEST,
-            "the consumer's subscription not latest",
-        )
-        .into());
+        let text = "the consumer's subscription not latest";
+        return rejected(response::SUBSCRIPTION_NOT_LATEST, text);
     }
     if !subscription.is_tag_type() {
         let (kind, text) = (&subscription.expression_type, &subscription.sub_string);

@@ -13,9 +13,9 @@ use raftmq_remoting::log_limited;
 use super::Quotas;
 use super::sends::is_exempt;
 use crate::base::names::listed;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
 use crate::base::runtime::spawn_blocking;
-use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of, require_level};
+use crate::features::cluster::metadata_writer::{propose_in_term, require_level};
 
 const QUOTAS_MAX: usize = 4096;
 /// Bounds how often many changes in a row wake all long polls.
@@ -82,7 +82,7 @@ impl Quotas {
 
     /// Handles `RAFT_UPDATE_QUOTA` (41021). A quota without any rate is deleted.
     pub(crate) async fn update(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        let subject = request.ext_fields.get(SUBJECT_FIELD).unwrap_or_default();
+        let subject = field(request, SUBJECT_FIELD);
         let subject = Subject::parse(subject).map_err(Refusal::invalid)?;
         let (state, key) = (self.cx.state(), subject.to_string());
         require_level(state, FEATURE_LEVEL_QUOTAS, "a quota")?;
@@ -112,8 +112,7 @@ impl Quotas {
             records: 0,
             writes: vec![write],
         });
-        let applied = propose_in_term(&self.cx.group, term, vec![step]).await;
-        applied.map_err(|error| refusal_of(&error))?;
+        propose_in_term(&self.cx.group, term, vec![step]).await?;
         self.reload().await;
         Ok(RemotingCommand::success().with_field(CHANGED_FIELD, (new != old).to_string()))
     }

@@ -76,7 +76,7 @@ impl<'a> DeadLetters<'a> {
         copy.annotate(properties::WAIT, false);
         copy.reconsume_times = record.reconsume_times().saturating_add(1);
         let messages = copy.messages(self.store_host);
-        messages.map_err(|error| Refusal::illegal(error.to_string()))
+        messages.map_err(Refusal::illegal)
     }
 
     /// Applies a step, and counts its messages. After the outer error, the rows are unknown.

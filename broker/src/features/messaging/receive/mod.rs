@@ -11,7 +11,6 @@ use raftmq_raft::ProposeError;
 use tokio::sync::oneshot;
 
 use crate::base::request::Refusal;
-use crate::features::cluster::metadata_writer::refusal_of;
 
 /// How long a request that is not held waits for its step.
 const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
@@ -44,6 +43,6 @@ pub(crate) async fn changed<T>(reply: oneshot::Receiver<Result<T, Refusal>>) -> 
 pub(crate) fn failure(error: &ProposeError) -> Refusal {
     match error {
         ProposeError::Unknown | ProposeError::Closed => deposed(),
-        error => refusal_of(error),
+        error => error.clone().into(),
     }
 }

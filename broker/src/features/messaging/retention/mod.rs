@@ -23,7 +23,7 @@ use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, 
 use raftmq_store::{CommitLog, SegmentInfo, Store};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::time::{local_hour, next_tick};
+use crate::base::time::{local_hour, millis, next_tick};
 use crate::features::cluster::context::Context;
 use crate::features::cluster::group_retention;
 use crate::features::messaging::archive::Archive;
@@ -399,7 +399,7 @@ async fn blocking<T: Send + 'static>(
 
 /// The segments of the log, as [`retention::plan`] takes them.
 fn ages(log: &CommitLog, now_ms: i64, reserved: Duration) -> raftmq_store::Result<Vec<SegmentAge>> {
-    let reserved_ms = i64::try_from(reserved.as_millis()).unwrap_or(i64::MAX);
+    let reserved_ms = millis(reserved);
     // A segment stamped by a clock that was ahead expires with the next plausible one.
     let plausible = |time: i64| Some(time).filter(|time| !is_future(*time, now_ms));
     let mut budget = READ_BYTES_MAX;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, perm};
-use raftmq_proto::code::response;
 use raftmq_proto::diagnosis::ONCE_FIELD;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ConsumerSendMsgBackRequestHeader;
@@ -20,7 +19,7 @@ use super::SendProcessor;
 use super::checks::{self, Lookup};
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::cluster::lifecycle::adoption_stage;
-use crate::features::cluster::metadata_writer::{Change, is_forbidden, put_topic, refusal_of};
+use crate::features::cluster::metadata_writer::{Change, is_forbidden, put_topic};
 use crate::features::messaging::timers::due::Due;
 use crate::queues::MessageCopy;
 
@@ -46,7 +45,7 @@ impl SendProcessor {
                 "the broker[{}] sending message is forbidden",
                 self.rules.host
             );
-            return Err(Refusal::new(response::NO_PERMISSION, text));
+            return Err(Refusal::forbidden(text));
         }
         if group.retry_queue_nums <= 0 {
             // Without retry queues, the group's failed messages are not delivered again.
@@ -64,7 +63,7 @@ impl SendProcessor {
         if is_forbidden(self.cx.state(), &header.group, record.topic()) {
             let (group, topic) = (&header.group, record.topic());
             let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
-            return Err(Refusal::new(response::NO_PERMISSION, text));
+            return Err(Refusal::forbidden(text));
         }
         if self.offsets.has_forks() || adoption_stage(self.cx.state()).is_some() {
             check_same(&record, header.origin_msg_id.as_deref())?;
@@ -104,7 +103,7 @@ impl SendProcessor {
         }
         copy.annotate(properties::WAIT, false);
         let messages = copy.messages(self.cx.addresses.leader());
-        let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
+        let messages = messages.map_err(Refusal::illegal)?;
         let (stored_in, bytes) = (Arc::clone(&messages.topic), messages.records.len());
         let unique_key = record.property(properties::UNIQ_KEY).unwrap_or_default();
         step.writes
@@ -134,7 +133,7 @@ impl SendProcessor {
             },
             false => self.cx.group.propose(step, within).await,
         };
-        outcome.map_err(|error| refusal_of(&error))?;
+        outcome?;
         self.cx.lifecycle.check_unsealed()?;
         self.cx.stats.put(&stored_in, 1);
         let origin = record.property(properties::RETRY_TOPIC);

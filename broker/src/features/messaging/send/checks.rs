@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, perm};
-use raftmq_proto::code::response;
 use raftmq_proto::header::SendMessageRequestHeader;
 use raftmq_proto::lite::bound_topic;
 use raftmq_proto::message::{name, properties};
@@ -14,7 +13,7 @@ use raftmq_proto::reason::Reason;
 use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
 use crate::config::running::Live;
-use crate::config::{SendSettings, TopicConfigs};
+use crate::config::{SendSettings, TopicSettings};
 
 /// From this version (V3_4_9) on, clients say themselves after how many failures a message is dead.
 const VERSION_WITH_MAX_RECONSUME: i32 = 121;
@@ -35,7 +34,7 @@ pub(crate) struct Rules {
     /// This broker's host, for the texts of refusals.
     pub(crate) host: String,
     pub(crate) send: Live<SendSettings>,
-    pub(crate) topics: TopicConfigs,
+    pub(crate) topics: Live<TopicSettings>,
 }
 
 /// What is known about the moment and the sender.
@@ -82,21 +81,21 @@ pub(crate) fn place(
     if !perm::is_writable(rules.send.get().permission)
         && known.as_ref().is_some_and(|topic| topic.order)
     {
-        return Err(Refusal::new(
-            response::NO_PERMISSION,
-            format!("the broker[{}] sending message is forbidden", rules.host),
-        ));
+        return Err(Refusal::forbidden(format!(
+            "the broker[{}] sending message is forbidden",
+            rules.host
+        )));
     }
     // RocketMQ 4.5 leaves this check to its clients, so an adopted topic may have any name.
     if known.is_none() {
         name::check_topic(&header.topic)
-            .map_err(|error| Refusal::invalid(error.to_string()).because(Reason::TopicName))?;
+            .map_err(|error| Refusal::invalid(error).because(Reason::TopicName))?;
     }
     if name::is_sending_forbidden(&header.topic) {
-        return Err(Refusal::new(
-            response::NO_PERMISSION,
-            format!("Sending message to topic[{}] is forbidden.", header.topic),
-        ));
+        return Err(Refusal::forbidden(format!(
+            "Sending message to topic[{}] is forbidden.",
+            header.topic
+        )));
     }
     let Some(topic) = known else {
         return new_topic(rules, lookup, header).map(Placement::After);
@@ -256,6 +255,8 @@ pub(crate) fn roll(random: u32, queues: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
+
+    use raftmq_proto::code::response;
 
     use super::*;
 

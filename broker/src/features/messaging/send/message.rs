@@ -170,10 +170,7 @@ fn is_forwarded(header: &SendMessageRequestHeader, given: &str) -> bool {
 }
 
 fn transactions_rejected() -> Refusal {
-    Refusal::new(
-        raftmq_proto::code::response::NO_PERMISSION,
-        "sending transaction message is forbidden: rejectTransactionMessage = true",
-    )
+    Refusal::forbidden("sending transaction message is forbidden: rejectTransactionMessage = true")
 }
 
 /// Builds the records of a batch, in its order. Items keep their properties as they are.
@@ -202,7 +199,7 @@ pub(crate) fn batch(
     let mut records = BytesMut::with_capacity(body.len() * 2);
     let mut count = 0;
     for item in decode_batch(body) {
-        let item = item.map_err(|error| Refusal::illegal(error.to_string()))?;
+        let item = item.map_err(Refusal::illegal)?;
         refuse_multi_dispatch(stamp, envelope, &item.properties)?;
         // A message that was received from a transaction still has TRAN_MSG.
         if properties::get(&item.properties, properties::TRANSACTION_ID).is_some() {
@@ -382,9 +379,7 @@ fn append(
         topic: envelope.topic,
         properties: text,
     };
-    record
-        .encode(records)
-        .map_err(|error| Refusal::illegal(error.to_string()))
+    record.encode(records).map_err(Refusal::illegal)
 }
 
 #[cfg(test)]

@@ -33,10 +33,12 @@ use raftmq_raft::{ProposeError, QuorumState, Step, Stored, Submission};
 use raftmq_scaling::layout;
 use raftmq_store::pending::with_size;
 
-use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header, is_from_front};
+use crate::base::request::{
+    Outcome, PendingRequest, Redirect, Refusal, header, is_from_front, json_response,
+};
 use crate::base::time::next_tick;
 use crate::features::cluster::context::Context;
-use crate::features::cluster::metadata_writer::{self, Change, tombstones};
+use crate::features::cluster::metadata_writer::{Change, tombstones};
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::messaging::dedup::{Dedup, Held};
 use crate::features::messaging::lite::{Admitted, Lites, Reservation};
@@ -253,13 +255,10 @@ impl SendProcessor {
     /// consumer next, and Go consumers do not start without a route.
     async fn create_topic(&self, topic: &TopicConfig) -> Result<(), Refusal> {
         self.spread.check_creatable(&topic.topic_name).await?;
-        self.cx
-            .metadata
-            .apply(vec![Change::MissingTopic(topic.clone())])
-            .await?;
+        let missing = vec![Change::MissingTopic(topic.clone())];
+        self.cx.metadata.apply(missing).await?;
         self.spread.begin(topic);
-        let version = self.cx.state().topic_version();
-        self.cx.registered.wait_until_known(version.counter).await;
+        self.cx.await_routes().await;
         Ok(())
     }
 
@@ -274,21 +273,14 @@ impl SendProcessor {
                 default_topic_queue_nums: DEFAULT_QUEUES,
                 ..SendMessageRequestHeader::default()
             };
-            let placed = checks::place(
-                &self.rules,
-                &self.lookup,
-                &first_send,
-                self.context(request),
-            );
+            let moment = self.context(request);
+            let placed = checks::place(&self.rules, &self.lookup, &first_send, moment);
             if let Placement::After(missing) = placed? {
                 tombstones::check_topic(state, &topic)?;
                 self.create_topic(&missing).await?;
             }
         }
-        let config = state
-            .topic(&topic)
-            .ok_or_else(|| Refusal::no_topic(&topic))?;
-        Ok(RemotingCommand::success().with_body(config.to_json()))
+        json_response(&*self.cx.existing_topic(&topic)?)
     }
 
     /// Handles `RECALL_MESSAGE` (370). Clients trace a recall with the region in its response.
@@ -477,7 +469,7 @@ impl SendProcessor {
                     .runtime
                     .spawn(async move { processor.start(waiting.pending, tried) });
             }
-            Err(error) => self.refuse(waiting.pending, metadata_writer::refusal_of(&error)),
+            Err(error) => self.refuse(waiting.pending, error.into()),
         }
     }
 

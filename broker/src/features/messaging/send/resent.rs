@@ -1,6 +1,6 @@
 //! Marks the dead letters that were sent back to their consumer group (request 41032).
 
-use raftmq_proto::body::{from_json, to_json};
+use raftmq_proto::body::from_json;
 use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::record::RecordRef;
@@ -8,7 +8,7 @@ use raftmq_proto::table::RESENT;
 
 use super::SendProcessor;
 use crate::base::limits::check_length;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field, json_response};
 use crate::base::runtime::spawn_blocking;
 use crate::queues;
 
@@ -49,11 +49,7 @@ impl SendProcessor {
         check_length("the list of positions", request.body.len(), QUERY_BYTES_MAX)?;
         let positions: Vec<u64> = from_json(&request.body.to_bytes())
             .map_err(|error| Refusal::invalid(format!("malformed positions: {error}")))?;
-        let topic = request
-            .ext_fields
-            .get("topic")
-            .unwrap_or_default()
-            .to_owned();
+        let topic = field(request, "topic").to_owned();
         let state = self.cx.state().clone();
         let marked = spawn_blocking(move || {
             let marked = |at| {
@@ -68,6 +64,6 @@ impl SendProcessor {
                 .collect::<Result<Vec<_>, _>>()
         });
         let marked = marked.await??;
-        Ok(RemotingCommand::success().with_body(to_json(&marked)))
+        json_response(&marked)
     }
 }

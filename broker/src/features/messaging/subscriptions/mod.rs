@@ -6,7 +6,6 @@ pub(crate) mod rules;
 use std::sync::Arc;
 
 use raftmq_proto::body::{SubscriptionGroupConfig, perm};
-use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageResponseHeader;
 
@@ -87,7 +86,7 @@ impl Subscriptions {
             return Ok(());
         }
         let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
-        Err(Refusal::new(response::NO_PERMISSION, text))
+        Err(Refusal::forbidden(text))
     }
 
     /// The response for a consumer group that fails [`check_ban`](Self::check_ban).

@@ -1,12 +1,12 @@
 //! When a message is to be delivered, and where it waits until then. Pure. RocketMQ: `HookUtils.handleScheduleMessage`.
 
-use raftmq_proto::code::response;
 use raftmq_proto::command::Write;
 use raftmq_proto::message::{name, properties};
 use raftmq_proto::reason::Reason;
 use raftmq_proto::table;
 
 use crate::base::request::Refusal;
+use crate::base::time::millis;
 use crate::config::later::DelayConfig;
 
 /// The delivery time in ms that ons-client and RocketMQ's OpenMessaging client send.
@@ -73,7 +73,7 @@ impl Due {
                 properties::TIMER_DEL_UNIQKEY
             )));
         }
-        let max = i64::try_from(config.timer_max.as_millis()).unwrap_or(i64::MAX);
+        let max = millis(config.timer_max);
         if at_ms.saturating_sub(now_ms) > max {
             return Err(Refusal::illegal(format!(
                 "property {name} = '{text}' is further away than timerMaxDelaySec = {}",
@@ -90,7 +90,7 @@ impl Due {
         let count = config.levels.len();
         let nth = usize::try_from(level.max(1)).unwrap_or(count).min(count);
         let delay = config.levels.get(nth - 1).copied().unwrap_or_default();
-        let delay = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
+        let delay = millis(delay);
         Due {
             at_ms: now_ms.saturating_add(delay),
             level: i32::try_from(nth).unwrap_or(i32::MAX),
@@ -151,10 +151,9 @@ pub(crate) fn refuse_any(properties: &str, what: &str, now_ms: i64) -> Result<()
     };
     let times = TIMES.into_iter().filter(|_| !has_fired(properties));
     match [properties::DELAY].into_iter().chain(times).find(is_set) {
-        Some(name) => Err(Refusal::new(
-            response::MESSAGE_ILLEGAL,
-            format!("{what} cannot be delayed, but property {name} is set"),
-        )),
+        Some(name) => Err(Refusal::illegal(format!(
+            "{what} cannot be delayed, but property {name} is set"
+        ))),
         None => Ok(()),
     }
 }
@@ -162,6 +161,8 @@ pub(crate) fn refuse_any(properties: &str, what: &str, now_ms: i64) -> Result<()
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use raftmq_proto::code::response;
 
     use super::*;
 

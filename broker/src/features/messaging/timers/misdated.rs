@@ -17,7 +17,7 @@ use raftmq_raft::{ProposeError, is_future};
 use super::due::{Due, due_of, row_prefix};
 use super::{Delivery, STEP_MESSAGES_MAX, Timers, message};
 use crate::base::runtime::spawn_blocking;
-use crate::base::time::next_tick;
+use crate::base::time::{millis, next_tick};
 use crate::config::later::DelayConfig;
 use crate::features::cluster::leader::Leadership;
 use crate::queues;
@@ -50,7 +50,7 @@ impl Timers {
         }
         let levels = self.cx.config.delays.levels.iter().copied();
         let longest = levels.fold(self.cx.config.delays.timer_max, Duration::max);
-        now_ms.saturating_add(i64::try_from(longest.as_millis()).unwrap_or(i64::MAX))
+        now_ms.saturating_add(millis(longest))
     }
 
     /// Scans at the start of a leadership, after each step back, and when a delay has passed.

@@ -25,7 +25,6 @@ use super::due::{due_of, key_hash, row_prefix};
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::lifecycle::adoption_stage;
-use crate::features::cluster::metadata_writer::refusal_of;
 use crate::queues;
 
 /// How long a recall may take.
@@ -80,8 +79,7 @@ impl Timers {
     pub(crate) async fn recall(&self, request: &RemotingCommand) -> Outcome {
         let header: RecallMessageRequestHeader = header(request)?;
         if !self.cx.config.delays.recall {
-            return Err(Refusal::new(
-                response::NO_PERMISSION,
+            return Err(Refusal::forbidden(
                 "recall failed, operation is forbidden: recallMessageEnable is false",
             ));
         }
@@ -135,8 +133,7 @@ impl Timers {
             // The lock outlasts a timeout: until the step is applied, others still see the row.
             let done = move |outcome| drop((lock, tell.send(outcome)));
             self.cx.group.submit(step, Box::new(done));
-            let applied = self.cx.group.outcome(outcome, OUTCOME_WITHIN).await;
-            applied.map_err(|error| refusal_of(&error))?;
+            self.cx.group.outcome(outcome, OUTCOME_WITHIN).await?;
             if has_more {
                 return Err(Refusal::busy(format!(
                     "{COPIES_MAX} copies of the message were recalled, and more remain; try again"

@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use crate::base::request::{PendingRequest, Refusal, is_from_front};
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::context::Context;
-use crate::features::cluster::metadata_writer::{Change, refusal_of};
+use crate::features::cluster::metadata_writer::Change;
 use crate::queues;
 pub(crate) use entries::Consumed;
 use entries::{Batch, Event, What};
@@ -162,14 +162,10 @@ impl Traces {
         });
         let batch = batch.await?;
         let records = batch.records(&topic, self.cx.addresses.leader());
-        let (records, count) = records.map_err(|error| Refusal::illegal(error.to_string()))?;
+        let (records, count) = records.map_err(Refusal::illegal)?;
         if count > 0 {
-            let stored = self
-                .cx
-                .group
-                .propose(queues::batch(topic, 0, records, count), STORED_WITHIN)
-                .await;
-            stored.map_err(|error| refusal_of(&error))?;
+            let batch = queues::batch(topic, 0, records, count);
+            self.cx.group.propose(batch, STORED_WITHIN).await?;
         }
         Ok(batch.events)
     }

@@ -20,6 +20,7 @@ use super::{Claim, Transactions};
 use crate::base::access::{Action, Resource};
 use crate::base::request::{PendingRequest, Refusal};
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::millis;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::peers::Peers;
 use crate::queues;
@@ -64,7 +65,7 @@ pub(super) fn immunity(half: &RecordRef<'_>, timeout: Duration) -> i64 {
     let own = own.and_then(|text| text.trim().parse::<i64>().ok());
     match own.filter(|seconds| *seconds >= 0) {
         Some(seconds) => seconds.saturating_mul(1000),
-        None => i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX),
+        None => millis(timeout),
     }
 }
 
@@ -75,10 +76,9 @@ impl Transactions {
         if is_future(record.store_timestamp(), now_ms) {
             // It was stored before group time stepped back, so it is at least this old.
             let waited = self.cx.group.clock().steady_since().max(elected).elapsed();
-            age = i64::try_from(waited.as_millis()).unwrap_or(i64::MAX);
+            age = millis(waited);
         }
-        let reserved = self.cx.config.retention.get().options.reserved;
-        let reserved = i64::try_from(reserved.as_millis()).unwrap_or(i64::MAX);
+        let reserved = millis(self.cx.config.retention.get().options.reserved);
         if checks >= self.cx.config.transactions.get().check_max || age > reserved {
             Next::GiveUp
         } else if age > immunity(record, self.cx.config.transactions.get().timeout) {

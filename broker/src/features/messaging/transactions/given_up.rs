@@ -115,7 +115,7 @@ impl Transactions {
         let given_up = state.given_up_transaction(half)?;
         let copy = MessageCopy::new(record, name::TRANS_HALF_TOPIC.into(), 0);
         let messages = copy.messages(self.cx.addresses.leader());
-        let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
+        let messages = messages.map_err(Refusal::illegal)?;
         let mut writes = vec![super::row(0)];
         writes.extend(given_up.map(|row| row.delete()));
         let step = Step {

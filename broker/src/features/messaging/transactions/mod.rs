@@ -39,7 +39,6 @@ use tokio::time::timeout;
 use crate::base::request::{Outcome, Refusal, header, is_from_front};
 use crate::features::clients::Clients;
 use crate::features::cluster::context::Context;
-use crate::features::cluster::metadata_writer::refusal_of;
 use crate::features::messaging::dedup::{Dedup, Held, Source};
 use crate::features::messaging::timers::Timers;
 use crate::features::messaging::timers::due::Due;
@@ -219,8 +218,8 @@ impl Transactions {
             drop(tell.send(outcome));
         };
         self.cx.group.submit(step, Box::new(done));
-        let applied = self.cx.group.outcome(outcome, OUTCOME_WITHIN).await;
-        applied.map(drop).map_err(|error| refusal_of(&error))
+        self.cx.group.outcome(outcome, OUTCOME_WITHIN).await?;
+        Ok(())
     }
 
     /// Adds a committed message to a step, unless its topic deduplicates and has it already.
@@ -271,7 +270,7 @@ impl Transactions {
             copy.annotate(properties::TRANSACTION_CHECK_TIMES, checks);
         }
         let messages = copy.messages(self.cx.addresses.leader());
-        let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
+        let messages = messages.map_err(Refusal::illegal)?;
         Ok((messages, due))
     }
 }

@@ -17,10 +17,10 @@ use tokio::time::{sleep, timeout};
 use super::AccessRules;
 use super::configured::CONFIGURED_FIELD;
 use super::query::{field, user_of};
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, json_body};
 use crate::base::runtime::{spawn, spawn_blocking};
 use crate::base::time::now_ms;
-use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
+use crate::features::cluster::metadata_writer::propose_in_term;
 use crate::features::cluster::peers::{Peers, VERSION_FIELD};
 
 /// Together, the two limits stay below the 5 s that tools wait.
@@ -98,16 +98,19 @@ impl AccessRules {
             );
             return Err(Refusal::new(failure, text).because(Reason::Unsupported));
         }
-        let unreadable = |error: raftmq_access::Error| Refusal::error(error.to_string());
-        let rules = self.refresh().await.map_err(unreadable)?;
+        let rules = self.refresh().await.map_err(Refusal::error)?;
         let writes = spawn_blocking(move || rules.plan(&change, now_ms())).await?;
         let writes = writes.map_err(|error| Refusal::new(failure, error.to_string()))?;
         if !writes.is_empty() {
             let ops = vec![Op::Step(Step { records: 0, writes })];
-            let applied = propose_in_term(&self.cx.group, role.term, ops).await;
-            applied.map_err(|error| refusal_of(&error))?;
+            propose_in_term(&self.cx.group, role.term, ops).await?;
         }
-        Ok(self.refresh().await.map_err(unreadable)?.version().counter)
+        Ok(self
+            .refresh()
+            .await
+            .map_err(Refusal::error)?
+            .version()
+            .counter)
     }
 }
 
@@ -135,8 +138,7 @@ fn parse(request: &RemotingCommand) -> Result<Change, Refusal> {
         code::AUTH_UPDATE_USER => Change::UpdateUser(user_info(request)?),
         code::AUTH_DELETE_USER => Change::DeleteUser(required("username")?),
         code::AUTH_CREATE_ACL | code::AUTH_UPDATE_ACL => {
-            let acl = AclInfo::from_json(&request.body.to_bytes());
-            let acl = acl.map_err(|error| Refusal::invalid(format!("malformed ACL: {error}")))?;
+            let acl: AclInfo = json_body(request, "ACL")?;
             let subject = agreed(request, "subject", acl.subject)?;
             Change::PutPolicies(user_of(&subject)?.to_owned(), acl.policies)
         }

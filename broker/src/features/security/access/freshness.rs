@@ -107,12 +107,8 @@ impl AccessRules {
         let ask =
             RemotingCommand::request(request::RAFT_AWAIT_RULES).with_field(VERSION_FIELD, "0");
         let own = self.cx.group.local_addr();
-        let reply = self
-            .cx
-            .group
-            .forward(ask, own, CONFIRMED_WITHIN)
-            .await
-            .ok()?;
+        let reply = self.cx.group.forward(ask, own, CONFIRMED_WITHIN);
+        let reply = reply.await.ok()?;
         let number = |name| field(&reply, name).and_then(|text| text.parse::<u64>().ok());
         match (reply.code, number(VERSION_FIELD)) {
             (response::SUCCESS, Some(version)) => {

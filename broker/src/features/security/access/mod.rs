@@ -118,24 +118,23 @@ impl AccessRules {
                         access control";
             warnings.push(text.to_owned());
         }
-        for (check, codes, rpcs) in [
-            (
-                "authentication",
-                &config.unauthenticated,
-                &config.unauthenticated_rpcs,
-            ),
-            (
-                "authorization",
-                &config.unauthorized,
-                &config.unauthorized_rpcs,
-            ),
-        ] {
+        let mut warn_of_list = |check: &str, codes: &[i32], rpcs: &[String]| {
             let codes = codes.iter().map(i32::to_string);
-            let list = codes.chain(rpcs.clone()).collect::<Vec<_>>().join(", ");
+            let list = codes.chain(rpcs.to_vec()).collect::<Vec<_>>().join(", ");
             if !list.is_empty() {
                 warnings.push(format!("{check}Whitelist skips {check} for: {list}"));
             }
-        }
+        };
+        warn_of_list(
+            "authentication",
+            &config.unauthenticated,
+            &config.unauthenticated_rpcs,
+        );
+        warn_of_list(
+            "authorization",
+            &config.unauthorized,
+            &config.unauthorized_rpcs,
+        );
         if let Some(inner) = &config.inner {
             let user = rules.user(&inner.access_key);
             if !user.is_some_and(|it| it.is_enabled() && *it.secret() == inner.secret) {
@@ -201,13 +200,8 @@ impl AccessRules {
                 drop(self.refresh().await);
             }
         };
-        let confirm = OptionFuture::from(
-            self.cx
-                .config
-                .access
-                .authenticate
-                .then(|| self.keep_confirming()),
-        );
+        let authenticates = self.cx.config.access.authenticate;
+        let confirm = OptionFuture::from(authenticates.then(|| self.keep_confirming()));
         tokio::join!(
             follow_rows,
             confirm,

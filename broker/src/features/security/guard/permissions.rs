@@ -11,19 +11,15 @@ use crate::base::request::PendingRequest;
 
 impl Guard {
     pub(crate) fn permissions(&self, pending: &PendingRequest) -> RemotingCommand {
-        let PendingRequest {
-            principal, request, ..
-        } = pending;
+        let (principal, request) = (&pending.principal, &pending.request);
         let allowed = |actions: &[Action], on: Resource<'_>| {
             let permits = |it: &&Action| self.permits(principal, request.code, **it, on.clone());
             Vec::from_iter(actions.iter().filter(permits).map(|it| format!("{it:?}")))
         };
         let rules = self.rules.current();
         let user = principal.user().and_then(|name| rules.user(name));
-        let of = |kind: &str, resource: fn(&str) -> Resource<'_>| match request
-            .ext_fields
-            .get(&kind.to_lowercase())
-        {
+        let named = |kind: &str| request.ext_fields.get(&kind.to_lowercase());
+        let of = |kind: &str, resource: fn(&str) -> Resource<'_>| match named(kind) {
             Some(name) => allowed(&[Pub, Sub, Get, Create, Update, Delete], resource(name)),
             None if user.is_some_and(|it| it.creates_any(kind)) => vec!["Create".to_owned()],
             None => allowed(&[Create], resource("*")),
