@@ -44,6 +44,15 @@ struct Group<'a> {
     behind: Vec<Behind>,
 }
 
+fn by_topic(queues: &[Behind]) -> impl Iterator<Item = &[Behind]> {
+    queues.chunk_by(|a, b| a.topic == b.topic)
+}
+
+/// A setting that keeps messages from a consumer group, and the command that changes it.
+fn limit(setting: &str, command: &str) -> Verdict {
+    Verdict::new("consumption_limited", &[("setting", &setting)]).with("command", &command)
+}
+
 impl Round {
     pub(super) fn new(of: &Arc<Diagnosis>, elsewhere: Vec<Option<Popping>>) -> Round {
         Round {
@@ -55,36 +64,19 @@ impl Round {
         }
     }
 
-    /// Adds a consumer group's findings to the report.
-    pub(super) fn evaluate(&mut self, config: &SubscriptionGroupConfig) {
-        self.add(config, false);
-    }
-
-    /// The same, with the findings and remarks that are too costly or too many for all groups.
-    pub(super) fn explain(&mut self, config: &SubscriptionGroupConfig) {
-        self.add(config, true);
-    }
-
-    fn add(&mut self, config: &SubscriptionGroupConfig, explains: bool) {
+    /// Adds a consumer group's findings to the report. `explains` includes the findings and remarks
+    /// that are too costly or too many for all groups.
+    pub(super) fn evaluate(&mut self, config: &SubscriptionGroupConfig, explains: bool) {
         let (of, name) = (Arc::clone(&self.of), &config.group_name);
         if of.cx.lifecycle.adoption().is_some() {
-            self.report
-                .unchecked
-                .insert("consumers, until the adoption is finished".to_owned());
-            return;
+            return self.unchecked("consumers, until the adoption is finished");
         }
         let mut group = self.sample(config);
         let divides_queues = !group.is_broadcasting && group.mode != Mode::Pop;
-        let conflicts = [
-            (
-                causes::differing(&group.consumers, group.mode),
-                of.patience.0,
-            ),
-            (
-                causes::shared_id(&group.consumers).filter(|_| divides_queues),
-                of.patience.advice(),
-            ),
-        ];
+        let differing = causes::differing(&group.consumers, group.mode);
+        let shared_id = causes::shared_id(&group.consumers).filter(|_| divides_queues);
+        let advice_after = of.patience.advice();
+        let conflicts = [(differing, of.patience.0), (shared_id, advice_after)];
         let (mut found, mut term) = (Vec::new(), of.term.lock());
         let mut watch = term.watches.remove_entry(name).unwrap_or_default();
         watch.1.update(&mut group.behind);
@@ -106,31 +98,30 @@ impl Round {
             self.report.connected.insert(name.clone());
             let is_misassigned = !found.is_empty();
             found.extend(self.limits(&mut group));
-            if group
-                .behind
-                .iter()
-                .any(|it| self.now - it.since >= of.patience.advice())
-            {
+            let is_stalled = |it: &Behind| self.now - it.since >= advice_after;
+            if group.behind.iter().any(is_stalled) {
                 let all = group.behind.iter().filter_map(|it| self.queue(&group, it));
-                found.extend(causes::of_queues(
-                    &Vec::from_iter(all),
-                    is_misassigned,
-                    of.patience,
-                ));
-            } else if !group.behind.is_empty() && led < of.patience.advice() {
-                let seconds = of.patience.advice().as_secs();
+                let all = Vec::from_iter(all);
+                found.extend(causes::of_queues(&all, is_misassigned, of.patience));
+            } else if !group.behind.is_empty() && led < advice_after {
+                let seconds = advice_after.as_secs();
                 let text = format!("stalled queues: the leader has led for less than {seconds} s");
-                self.report.unchecked.insert(text);
+                self.unchecked(text);
             }
         }
         if explains {
-            self.remark(&group, &mut found, led >= of.patience.advice());
+            self.remark(&group, &mut found, led >= advice_after);
         }
         let named = |it: Verdict| {
             it.with("consumer_group", name)
                 .with("group", &of.cx.names.broker)
         };
         self.report.findings.extend(found.into_iter().map(named));
+    }
+
+    /// Notes what the report does not cover.
+    pub(super) fn unchecked(&mut self, what: impl Into<String>) {
+        self.report.unchecked.insert(what.into());
     }
 
     fn sample<'a>(&mut self, config: &'a SubscriptionGroupConfig) -> Group<'a> {
@@ -145,11 +136,8 @@ impl Round {
             };
             lists.push(consumers_of(known));
         }
-        lists.extend(
-            self.elsewhere
-                .iter()
-                .filter_map(|it| it.as_ref()?.get(name).cloned()),
-        );
+        let others = self.elsewhere.iter().flatten();
+        lists.extend(others.filter_map(|it| it.get(name).cloned()));
         let (mut consumers, mut topics) = (Vec::new(), Vec::<Arc<str>>::new());
         for (more, subscribed) in lists {
             consumers.extend(more);
@@ -199,18 +187,13 @@ impl Round {
 
     /// Whether a consumer group has consumers at another member.
     pub(super) fn pops_elsewhere(&self, group: &str) -> bool {
-        self.elsewhere
-            .iter()
-            .flatten()
-            .any(|it| it.contains_key(group))
+        let mut others = self.elsewhere.iter().flatten();
+        others.any(|it| it.contains_key(group))
     }
 
     fn is_pulled(&self, group: &str, queue: &Behind) -> bool {
-        let last = self
-            .of
-            .admin
-            .offsets
-            .last_pull(group, &queue.topic, queue.id);
+        let offsets = &self.of.admin.offsets;
+        let last = offsets.last_pull(group, &queue.topic, queue.id);
         last.is_some_and(|it| self.now - it < SILENCE_MAX)
     }
 
@@ -228,29 +211,20 @@ impl Round {
                 ..Verdict::new("consumers_offline", &[("topic", topic), ("count", &count)])
             }
         };
-        group
-            .behind
-            .chunk_by(|a, b| a.topic == b.topic)
-            .map(of_topic)
-            .collect()
+        by_topic(&group.behind).map(of_topic).collect()
     }
 
     /// The settings that keep messages from a group. Removes the queues that they explain.
     fn limits(&self, group: &mut Group<'_>) -> Vec<Verdict> {
         let (cx, config, cluster) = (&self.of.cx, group.config, &self.of.cx.names.cluster);
-        let limit = |setting: &str, command: String| Verdict {
+        let problem = |setting: &str, command: String| Verdict {
             is_problem: true,
-            ..Verdict::new(
-                "consumption_limited",
-                &[("setting", &setting), ("command", &command)],
-            )
+            ..limit(setting, &command)
         };
         let of_group = |setting, option| {
             let name = shell_word(&config.group_name);
-            limit(
-                setting,
-                format!("mqadmin alterSubGroup -c {cluster} -g {name} {option} true"),
-            )
+            let command = format!("mqadmin alterSubGroup -c {cluster} -g {name} {option} true");
+            problem(setting, command)
         };
         let whole = if !config.consume_enable {
             Some(of_group("consumeEnable is false", "-s"))
@@ -259,7 +233,7 @@ impl Round {
         } else if !group.behind.is_empty() && !perm::is_readable(cx.config.send.get().permission) {
             let at = cx.addresses.leader();
             let command = format!("mqadmin updateBrokerConfig -b {at} -k brokerPermission -v 6");
-            Some(limit("brokerPermission forbids reading", command))
+            Some(problem("brokerPermission forbids reading", command))
         } else {
             None
         };
@@ -267,29 +241,23 @@ impl Round {
         if !found.is_empty() {
             return found;
         }
-        for queues in all.chunk_by(|a, b| a.topic == b.topic) {
+        for queues in by_topic(&all) {
             let (topic, last) = (&*queues[0].topic, queues[queues.len() - 1].id);
-            let alter = |option| {
-                format!(
-                    "mqadmin alterTopic -c {cluster} -t {} {option}",
-                    shell_word(topic)
-                )
-            };
+            let word = shell_word(topic);
+            let alter =
+                |option: &str| format!("mqadmin alterTopic -c {cluster} -t {word} {option}");
             let verdict = match cx.state().topic(topic) {
-                Some(it) if !perm::is_readable(it.perm) => limit(
-                    &format!("the perm of {topic} is {}", it.perm),
-                    alter("-p 6"),
-                ),
+                Some(it) if !perm::is_readable(it.perm) => {
+                    let setting = format!("the perm of {topic} is {}", it.perm);
+                    problem(&setting, alter("-p 6"))
+                }
                 Some(it) if last >= it.read_queue_nums => {
-                    let more = format!("-r {}", it.write_queue_nums);
-                    limit(
-                        &format!("queue {last} of {topic} is not readable"),
-                        alter(&more),
-                    )
+                    let setting = format!("queue {last} of {topic} is not readable");
+                    problem(&setting, alter(&format!("-r {}", it.write_queue_nums)))
                 }
                 _ if is_forbidden(cx.state(), &config.group_name, topic) => {
                     let call = "updateAndGetGroupReadForbidden of the Java admin API".to_owned();
-                    limit(&format!("{topic} is forbidden to it"), call)
+                    problem(&format!("{topic} is forbidden to it"), call)
                 }
                 _ => {
                     group.behind.extend_from_slice(queues);
@@ -325,30 +293,20 @@ impl Round {
     fn queue(&self, group: &Group<'_>, at: &Behind) -> Option<Queue> {
         let (of, name, state) = (&self.of, &*group.config.group_name, self.of.cx.state());
         let client = |checksum: u32| {
+            let is_sole = group.consumers.len() == 1;
             let mut ids = group.consumers.iter().map(|it| &*it.id);
-            let found = ids.find(|it| crc32fast::hash(it.as_bytes()) == checksum);
-            found
-                .unwrap_or(if let [only] = &group.consumers[..] {
-                    &only.id
-                } else {
-                    "?"
-                })
-                .to_owned()
+            let found = ids.find(|it| is_sole || crc32fast::hash(it.as_bytes()) == checksum);
+            found.unwrap_or("?").to_owned()
         };
         let head = || {
-            let unit = queues::units(state, &at.topic, at.id, at.offset, 1)
-                .ok()?
-                .pop()?;
+            let units = queues::units(state, &at.topic, at.id, at.offset, 1);
+            let unit = units.ok()?.pop()?;
             let record = queues::record(state, &unit, [].iter()).ok()??;
-            Some((
-                message::id_of(&RecordRef::parse(&record).ok()?),
-                unit.physical_offset,
-            ))
+            let id = message::id_of(&RecordRef::parse(&record).ok()?);
+            Some((id, unit.physical_offset))
         };
-        let lock = of.locks.contention(
-            name,
-            &MessageQueue::new(&*at.topic, &of.cx.names.broker, at.id),
-        );
+        let locked = MessageQueue::new(&*at.topic, &of.cx.names.broker, at.id);
+        let lock = of.locks.contention(name, &locked);
         let pulled = of.admin.offsets.pulled(name, &at.topic, at.id);
         let mut queue = Queue {
             topic: at.topic.to_string(),
@@ -380,12 +338,8 @@ impl Round {
     fn remark(&mut self, group: &Group<'_>, found: &mut Vec<Verdict>, knows_stalls: bool) {
         let (of, name) = (&self.of, &*group.config.group_name);
         let (state, now_ms) = (of.cx.state(), of.cx.now_ms());
-        let unexplained = if found.is_empty() {
-            &group.behind[..]
-        } else {
-            &[]
-        };
-        for queues in unexplained.chunk_by(|a, b| a.topic == b.topic) {
+        let is_unexplained = found.is_empty();
+        for queues in by_topic(&group.behind).filter(|_| is_unexplained) {
             let topic = &*queues[0].topic;
             // A popped message that waits for its retry is no sign of slow consumers.
             let first = |it: &Behind| self.cursor(name, topic, it.id).unwrap_or(0).max(it.offset);
@@ -394,32 +348,22 @@ impl Round {
                 .map(|it| queues::store_time_at(state, topic, it.id, first(it)));
             let age_ms = times.flatten().min().map_or(0, |it| now_ms - it);
             let users = group.consumers.iter().filter_map(|it| it.user.as_deref());
-            if let Some(quota) = of
-                .admin
-                .pulls
-                .subscriptions
-                .quotas
-                .delaying(name, topic, users)
-            {
-                let cluster = &of.cx.names.cluster;
-                let command = format!(
-                    "mqadmin updateQuota -c {cluster} -s {} with a higher rate",
-                    shell_word(&quota)
-                );
-                let verdict = Verdict::new("consumption_limited", &[("command", &command)]);
-                found.push(verdict.with("setting", &format!("the quota {quota} delays it")));
+            let quotas = &of.admin.pulls.subscriptions.quotas;
+            if let Some(quota) = quotas.delaying(name, topic, users) {
+                let (cluster, word) = (&of.cx.names.cluster, shell_word(&quota));
+                let command =
+                    format!("mqadmin updateQuota -c {cluster} -s {word} with a higher rate");
+                found.push(limit(&format!("the quota {quota} delays it"), &command));
             } else if knows_stalls
                 && Duration::from_millis(age_ms.max(0).cast_unsigned()) >= of.patience.advice()
             {
-                let rates = [
-                    of.cx.stats.group_get_tps(name, topic),
-                    of.cx.stats.topic_put_tps(topic),
-                ];
+                let received = of.cx.stats.group_get_tps(name, topic);
+                let sent = of.cx.stats.topic_put_tps(topic);
                 let verdict = Verdict::new("consumers_slow", &[("topic", &topic)])
                     .with("count", &queues.iter().map(|it| it.waiting).sum::<u64>())
                     .with("seconds", &(age_ms / 1000))
-                    .with("received", &format!("{:.1}", rates[0]));
-                found.push(verdict.with("sent", &format!("{:.1}", rates[1])));
+                    .with("received", &format!("{received:.1}"));
+                found.push(verdict.with("sent", &format!("{sent:.1}")));
             }
         }
         let is_lately = |it: &raftmq_scaling::unread::Unread| {
@@ -427,10 +371,7 @@ impl Round {
         };
         found.extend(of.admin.holders.unread(is_lately).iter().map(|it| Verdict {
             is_problem: true,
-            ..Verdict::new(
-                "expired_unread",
-                &[("topic", &it.topic), ("count", &it.expired)],
-            )
+            ..Verdict::new("expired_unread", &[("topic", &it.topic)]).with("count", &it.expired)
         }));
         let mut missing = group.topics.iter().filter(|it| RESIZES.has(state, it));
         let reason = if group.is_broadcasting {
@@ -442,8 +383,6 @@ impl Round {
         } else {
             return;
         };
-        self.report
-            .unchecked
-            .insert(format!("the progress of {name}: {reason}"));
+        self.unchecked(format!("the progress of {name}: {reason}"));
     }
 }

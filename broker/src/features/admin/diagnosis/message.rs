@@ -20,7 +20,8 @@ use super::evidence::Round;
 use super::{Diagnosis, GROUP_FIELD, encode};
 use crate::base::access::Resource;
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field};
+use crate::features::admin::messages::PARTIAL;
 use crate::features::admin::overview::respond;
 use crate::features::cluster::peers::Peers;
 use crate::features::messaging::offsets::pending_offsets::OffsetKey;
@@ -90,45 +91,34 @@ impl Diagnosis {
         request: &RemotingCommand,
         by: Sender<'_>,
     ) -> Outcome {
-        let [topic, key, only] = ["topic", "key", GROUP_FIELD].map(|it| request.ext_fields.get(it));
-        let (topic, key) = (
-            topic.unwrap_or_default().to_owned(),
-            key.unwrap_or_default(),
-        );
-        self.cx
-            .state()
-            .topic(&topic)
-            .ok_or_else(|| Refusal::no_topic(&topic))?;
+        let (topic, key) = (field(request, "topic").to_owned(), field(request, "key"));
+        let only = request.ext_fields.get(GROUP_FIELD);
+        self.cx.existing_topic(&topic)?;
         if let Some(group) = only.filter(|it| self.cx.state().group(it).is_none()) {
             return Err(Refusal::no_group(group));
         }
         let is_visible = self.admin.visibility(by, RAFT_DIAGNOSE_MESSAGE);
         let mut round = self.round(only).await;
         let known = self.admin.holders.consumers(&topic);
-        let all = [
-            known.clustering,
-            known.broadcasting,
-            known.remembered,
-            known.lite,
-        ];
-        let all = only.map_or_else(
-            || all.into_iter().flatten().collect(),
-            |it| vec![it.to_owned()],
-        );
+        let all = match only {
+            Some(group) => vec![group.to_owned()],
+            None => {
+                let direct = known.clustering.into_iter().chain(known.broadcasting);
+                direct.chain(known.remembered).chain(known.lite).collect()
+            }
+        };
         let permitted = all
             .iter()
             .filter(|it| is_visible(Resource::Group((*it).into())));
         let mut groups = Vec::new();
         for group in permitted.take(GROUPS_MAX) {
-            groups.push((
-                group.clone(),
-                self.subscription(&round, group, &topic).await,
-            ));
+            let subscription = self.subscription(&round, group, &topic).await;
+            groups.push((group.clone(), subscription));
         }
         if groups.len() < all.len() {
             let text =
                 format!("consumer groups without the permission Get, or beyond {GROUPS_MAX}");
-            round.report.unchecked.insert(text);
+            round.unchecked(text);
         }
         let mut copies = round.search(&topic, key).await;
         let by_offset = match copies.is_empty() {
@@ -143,11 +133,8 @@ impl Diagnosis {
         let of_groups = groups
             .iter()
             .flat_map(|it| [name::retry_topic(&it.0), name::dlq_topic(&it.0)]);
-        for other in name::PENDING_TOPICS
-            .map(str::to_owned)
-            .into_iter()
-            .chain(of_groups)
-        {
+        let pending = name::PENDING_TOPICS.map(str::to_owned);
+        for other in pending.into_iter().chain(of_groups) {
             let mut found = round.search(&other, key).await;
             found.retain(|it| {
                 let group = name::group_of(it.target());
@@ -221,14 +208,10 @@ impl Round {
             _ if found.len() >= config.query.get().max.min(MATCHES_MAX as usize) => {
                 "only the newest records with this key were read"
             }
-            Ok(it) if it.remark.as_deref() == Some(crate::features::admin::messages::PARTIAL) => {
-                "the archive is too large"
-            }
+            Ok(it) if it.remark.as_deref() == Some(PARTIAL) => "the archive is too large",
             Ok(_) => return found,
         };
-        self.report
-            .unchecked
-            .insert(format!("a part of {topic}: {reason}"));
+        self.unchecked(format!("a part of {topic}: {reason}"));
         found
     }
 
@@ -244,7 +227,7 @@ impl Round {
             .iter()
             .filter_map(|it| self.of.cx.state().group(&it.0));
         for config in Vec::from_iter(configs.filter(|_| !copies.is_empty())) {
-            self.explain(&config);
+            self.evaluate(&config, true);
         }
         self.report
             .findings
@@ -265,11 +248,9 @@ impl Round {
                 };
                 let mut states = Vec::from_iter(groups.iter().filter_map(state));
                 let waiting = same.iter().rfind(|it| it.target() == topic);
-                states.extend(
-                    waiting
-                        .filter(|_| original.is_none())
-                        .map(|it| self.pending(it)),
-                );
+                if let (None, Some(waiting)) = (original, waiting) {
+                    states.push(self.pending(waiting));
+                }
                 self.report.messages.push(Message {
                     msg_id: first.id.clone(),
                     place: original.map(|it| (it.queue, it.offset, it.position)),
@@ -287,7 +268,7 @@ impl Round {
             let times = trimmed.map(|(id, min)| queues::store_time_at(state, topic, id, min));
             if let Some(age_ms) = times.map(|it| it.map_or(0, |it| cx.now_ms() - it)).max() {
                 let text = format!("messages older than {} s, which are deleted", age_ms / 1000);
-                self.report.unchecked.insert(text);
+                self.unchecked(text);
             }
         }
     }
@@ -295,24 +276,19 @@ impl Round {
     /// The state of a record that waits for its time or its transaction's end, or has waited.
     fn pending(&self, copy: &Copy) -> Verdict {
         let (state, at) = (self.of.cx.state(), copy.position);
-        let row = state
-            .pending_rows(at..at + 1, 1)
-            .ok()
-            .and_then(|mut it| it.next()?.ok());
+        let rows = state.pending_rows(at..at + 1, 1).ok();
+        let row = rows.and_then(|mut it| it.next()?.ok());
         let is_half = copy.topic == name::TRANS_HALF_TOPIC;
         match row {
-            Some(_) if is_half => Verdict::new("message_uncommitted", &[]),
+            Some(_) if is_half => plain("message_uncommitted"),
             Some(row) => {
                 let wait_ms = due_of(&row.key).map_or(0, |due| due - self.of.cx.now_ms());
-                Verdict::new(
-                    "message_scheduled",
-                    &[("seconds", &(wait_ms.max(0) / 1000))],
-                )
+                plain("message_scheduled").with("seconds", &(wait_ms.max(0) / 1000))
             }
             None if matches!(state.given_up_transaction(at), Ok(Some(_))) => {
-                Verdict::new("message_given_up", &[])
+                plain("message_given_up")
             }
-            None => Verdict::new("message_withdrawn", &[]),
+            None => plain("message_withdrawn"),
         }
     }
 
@@ -325,22 +301,16 @@ impl Round {
         wants: Option<&SubscriptionData>,
     ) -> Verdict {
         let (of, offset) = (&self.of, copy.offset.cast_signed());
-        let plain = |id| Verdict::new(id, &[]);
         let retry = |seconds: &dyn std::fmt::Display, attempt: i64| {
-            Verdict::new(
-                "message_retrying",
-                &[("seconds", seconds), ("attempt", &attempt)],
-            )
+            Verdict::new("message_retrying", &[("seconds", seconds)]).with("attempt", &attempt)
         };
         let is_retry = copy.topic != topic;
         if is_retry && name::is_dlq_topic(&copy.topic) {
             return plain("message_dead_letter").with("message", &copy.id);
         } else if is_retry && copy.is_pending() {
             let due = self.pending(copy);
-            return retry(
-                &due.values.get("seconds").map_or("0", |it| it),
-                copy.attempt.into(),
-            );
+            let seconds = due.values.get("seconds").map_or("0", |it| it);
+            return retry(&seconds, copy.attempt.into());
         }
         let queue = copy.queue + if is_retry { RETRY_QUEUES } else { 0 };
         let cursor = self.cursor(group, topic, queue);
@@ -365,39 +335,37 @@ impl Round {
         let skip = of.admin.offsets.skip_of(&key, offset, copy.stored_ms);
         let pulled = of.admin.offsets.pulled(group, &copy.topic, copy.queue);
         let is_connected = self.report.connected.contains(group);
-        let is_lite = of
-            .cx
-            .state()
-            .topic(topic)
-            .is_some_and(|it| raftmq_proto::lite::is_parent(&it));
+        let config = of.cx.state().topic(topic);
+        let is_lite = config.is_some_and(|it| raftmq_proto::lite::is_parent(&it));
         if is_lite || of.admin.clients.registry().is_broadcasting(group) {
             plain("message_unknown")
         } else if let Some(skip) = skip.filter(|_| is_passed || known.is_none()) {
-            let id = if skip.is_start {
-                "message_before_start"
-            } else {
-                "message_reset_past"
+            let id = match skip.is_start {
+                true => "message_before_start",
+                false => "message_reset_past",
             };
             plain(id).with("stored", &copy.stored_ms)
+        } else if is_passed && wants.is_some() {
+            plain("message_passed")
         } else if is_passed {
-            plain(if wants.is_some() {
-                "message_passed"
-            } else {
-                "message_passed_offline"
-            })
+            plain("message_passed_offline")
         } else if cursor.is_none() && is_connected && pulled > Some(offset) {
             plain("message_in_flight")
         } else if is_retry {
             retry(&0, copy.attempt.into())
         } else if let Some(known) = known {
-            let min = queues::bounds(of.cx.state(), topic, copy.queue)
-                .min
-                .cast_signed();
-            plain("message_queued").with("count", &(offset - known.max(min)).max(0))
+            let bounds = queues::bounds(of.cx.state(), topic, copy.queue);
+            let ahead = offset - known.max(bounds.min.cast_signed());
+            plain("message_queued").with("count", &ahead.max(0))
         } else {
             plain("message_unknown")
         }
     }
+}
+
+/// A state without evidence.
+fn plain(id: &str) -> Verdict {
+    Verdict::new(id, &[])
 }
 
 fn events(topic: &str, copies: &[&Copy]) -> Vec<(i64, String, Option<String>)> {

@@ -28,7 +28,7 @@ use super::Admin;
 use super::overview::respond;
 use crate::base::access::Resource;
 use crate::base::principal::Sender;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::{Outcome, Refusal, field, json_response};
 use crate::base::runtime::spawn_blocking;
 use crate::features::clients::registry::ConsumerGroup;
 use crate::features::cluster::context::Context;
@@ -103,13 +103,9 @@ impl Diagnosis {
 
     /// Notes that a gRPC client still holds these messages.
     pub(crate) fn note_renewal(&self, request: &RemotingCommand, batch: &BatchAck) {
-        let client = request.ext_fields.get(HOLDER_FIELD).unwrap_or_default();
+        let client = field(request, HOLDER_FIELD);
         if let Some(watch) = self.term.lock().watches.get_mut(&batch.consumer_group) {
-            let has = |offset| {
-                batch
-                    .offsets()
-                    .is_some_and(|mut all| all.any(|it| it == offset))
-            };
+            let has = |offset| batch.offsets().into_iter().flatten().any(|it| it == offset);
             watch.note_holder((&batch.topic, batch.queue_id), client, has);
         }
     }
@@ -123,7 +119,7 @@ impl Diagnosis {
             let group = registry.consumer_group(&name)?;
             (group.consume_type == ConsumeType::ConsumePop).then(|| (name, consumers_of(group)))
         });
-        Ok(RemotingCommand::success().with_body(to_json(&listed.collect::<Popping>())))
+        json_response(&listed.collect::<Popping>())
     }
 
     /// Begins an evaluation of one consumer group, or of any.
@@ -139,13 +135,13 @@ impl Diagnosis {
         request: &RemotingCommand,
         by: Sender<'_>,
     ) -> Outcome {
-        let group = request.ext_fields.get(GROUP_FIELD).unwrap_or_default();
+        let group = field(request, GROUP_FIELD);
         let config = self.cx.state().group(group);
         let config = config.ok_or_else(|| Refusal::no_group(group))?;
         let is_visible = self.admin.visibility(by, RAFT_DIAGNOSE_GROUP);
         let mut round = self.round(Some(group)).await;
         respond(move || {
-            round.explain(&config);
+            round.evaluate(&config, true);
             Ok(encode(round.report, is_visible))
         })
         .await
@@ -181,7 +177,7 @@ fn evaluate_all(mut round: Round) -> Report {
     for config in round.of.cx.state().groups() {
         // RocketMQ's brokers and the tools keep their own progress under such names.
         if !name::is_system_group(&config.group_name) {
-            round.evaluate(&config);
+            round.evaluate(&config, false);
         }
     }
     round.report
@@ -195,32 +191,25 @@ fn consumers_of(group: &ConsumerGroup<raftmq_remoting::Session>) -> (Vec<Consume
         user: it.principal.user().map(str::to_owned),
         filters: group.filters(it.connection_id).to_owned(),
     });
-    (
-        consumers.collect(),
-        group.subscriptions().keys().cloned().collect(),
-    )
+    let topics = group.subscriptions().keys().cloned();
+    (consumers.collect(), topics.collect())
 }
 
 /// A response without the findings about topics that its receiver may not see.
 fn encode(mut report: Report, is_visible: impl Fn(Resource<'_>) -> bool) -> Vec<u8> {
-    let count = report.findings.len();
-    report.findings.retain(|it| {
+    let (findings, unchecked) = (&mut report.findings, &mut report.unchecked);
+    let count = findings.len();
+    findings.retain(|it| {
         let topic = it.values.get("topic");
         topic.is_none_or(|topic| is_visible(Resource::Topic(topic.into())))
     });
-    if report.findings.len() < count {
-        report
-            .unchecked
-            .insert("topics on which this user lacks the permission Get".to_owned());
+    if findings.len() < count {
+        unchecked.insert("topics on which this user lacks the permission Get".to_owned());
     }
-    if report.findings.len() > FINDINGS_MAX {
-        report
-            .findings
-            .sort_by_key(|it| (!it.is_problem, it.id == "consumers_offline"));
-        report.findings.truncate(FINDINGS_MAX);
-        report
-            .unchecked
-            .insert(format!("more than the first {FINDINGS_MAX} findings"));
+    if findings.len() > FINDINGS_MAX {
+        findings.sort_by_key(|it| (!it.is_problem, it.id == "consumers_offline"));
+        findings.truncate(FINDINGS_MAX);
+        unchecked.insert(format!("more than the first {FINDINGS_MAX} findings"));
     }
     to_json(&report)
 }

@@ -42,11 +42,8 @@ impl Watch {
         if let Some(queue) = self.find(queue).filter(|it| holds(it.offset)) {
             let (client, now) = (crc32fast::hash(client.as_bytes()), Instant::now());
             // A rebalance restarts the timer.
-            if queue
-                .holder
-                .replace((client, now))
-                .is_some_and(|it| it.0 != client)
-            {
+            let former = queue.holder.replace((client, now));
+            if former.is_some_and(|it| it.0 != client) {
                 queue.since = now;
             }
         }
@@ -57,11 +54,9 @@ impl Watch {
         for new in sample.iter_mut() {
             if let Some(old) = self.find((&new.topic, new.id)) {
                 new.holder = old.holder;
-                new.since = if old.offset == new.offset {
-                    old.since
-                } else {
-                    new.since
-                };
+                if old.offset == new.offset {
+                    new.since = old.since;
+                }
             }
         }
         self.queues = sample.to_vec();
