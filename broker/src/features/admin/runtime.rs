@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use raftmq_proto::body::KvTable;
-use raftmq_proto::frame::{CURRENT_VERSION, RemotingCommand};
+use raftmq_proto::frame::CURRENT_VERSION;
 use raftmq_proto::message::name::TIMER_TOPIC;
 use raftmq_store::DurationCounts;
 use raftmq_store::durations::BOUNDS_US;
@@ -14,9 +14,8 @@ use super::size::size_text;
 use super::{Admin, delay_status};
 use crate::base::counters::Timed;
 use crate::base::limits::Level;
-use crate::base::request::PendingRequest;
+use crate::base::request::{PendingRequest, json_response};
 use crate::base::time::{local_hour, now_ms};
-use crate::config::running::Live;
 use crate::features::cluster::forks;
 use crate::features::cluster::stats::{Key, Totals};
 use crate::queues;
@@ -26,6 +25,15 @@ const VERSION_TEXT: &str = "V5_3_3";
 
 /// From this load of a leader's event loop on, latency rises and `doctor` reports it.
 const LOOP_BUSY_PERCENT: f64 = 80.0;
+
+type Table = BTreeMap<String, String>;
+
+/// Adds entries to a [`Table`]. Each row is `KEY = VALUE;`, with any value that has `Display`.
+macro_rules! entries {
+    ($table:ident; $($key:literal = $value:expr;)+) => {
+        $($table.insert($key.to_owned(), $value.to_string());)+
+    };
+}
 
 impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
@@ -38,12 +46,11 @@ impl Admin {
             let mut table = admin.runtime_table(pending.via_endpoint);
             table.extend(delayed.await);
             table.extend((!near.is_empty()).then(|| ("limitsNear".to_owned(), near.join("; "))));
-            let body = KvTable { table }.to_json();
-            pending.finish(Ok(RemotingCommand::success().with_body(body)));
+            pending.finish(json_response(&KvTable { table }));
         });
     }
 
-    fn runtime_table(&self, via_endpoint: bool) -> BTreeMap<String, String> {
+    fn runtime_table(&self, via_endpoint: bool) -> Table {
         let mut table = BTreeMap::new();
         let as_follower = self.cx.addresses.is_counted_already(via_endpoint);
         self.add_counters(&mut table, as_follower);
@@ -51,45 +58,36 @@ impl Admin {
         self.add_store(&mut table);
         self.add_health(&mut table);
         self.add_queues(&mut table);
-        table.extend(self.dedup.warnings());
-        table.extend(self.settings.retention_warning());
         let percent = (self.cx.group.event_loop_load() * 100.0).round();
-        table.extend([("eventLoopBusyPercent", percent.to_string())]);
+        entries! { table; "eventLoopBusyPercent" = percent; }
+        let mut warnings = Vec::from_iter(self.dedup.warnings());
+        warnings.extend(self.settings.retention_warning());
         if percent >= LOOP_BUSY_PERCENT && self.cx.group.serves() {
-            table.extend([("eventLoopSaturated", format!("{percent} %"))]);
+            warnings.push(("eventLoopSaturated", format!("{percent} %")));
         }
         let failure = self.withdrawal.as_ref().and_then(|it| it.status().failure);
-        table.extend(failure.map(|cause| ("podWithdrawalFails", cause)));
-        table.extend(self.cx.group.member_with_other_log().map(|id| {
+        warnings.extend(failure.map(|cause| ("podWithdrawalFails", cause)));
+        warnings.extend(self.cx.group.member_with_other_log().map(|id| {
             let text = format!("member n{id} has another log; one site was installed again");
             ("otherLog", text)
         }));
         if self.cx.group.serves() {
             let forks = forks::report(self.cx.state());
-            table.extend(forks.map(|text| ("activeForks", text)));
-            table.extend(self.expiry.warnings());
-            table.extend(self.lite_warnings());
-            table.extend(self.pulls.subscriptions.quotas.warnings());
+            warnings.extend(forks.map(|text| ("activeForks", text)));
+            warnings.extend(self.expiry.warnings());
+            warnings.extend(self.lite_warnings());
+            warnings.extend(self.pulls.subscriptions.quotas.warnings());
         }
-        let mut table: BTreeMap<String, String> = table
-            .into_iter()
-            .map(|(key, value)| (key.to_owned(), value))
-            .collect();
+        table.extend(warnings.into_iter().map(|(key, it)| (key.to_owned(), it)));
         let troubles = self.cx.group.trouble_reports().into_iter();
         table.extend(troubles.map(|(id, report)| (format!("raftTrouble.n{id}"), report)));
-        let log = self.cx.group.store().log.options().dir.display();
-        let ratio = table.get("commitLogDiskRatio").cloned();
-        table.insert(
-            format!("commitLogDiskRatio_{log}"),
-            ratio.unwrap_or_default(),
-        );
         table
     }
 
     /// Counters of messages stored and delivered. The leader reports those of the whole group, which all members count, so that a new
     /// leader knows them too. The counts by day come from the leader only: their sum over all brokers of a cluster has each message
     /// once. `as_follower`: the request came to the second of this leader's two addresses.
-    fn add_counters(&self, table: &mut BTreeMap<&'static str, String>, as_follower: bool) {
+    fn add_counters(&self, table: &mut Table, as_follower: bool) {
         let now = now_ms();
         let is_active = self.cx.role().serving;
         let serving = is_active && !as_follower;
@@ -105,166 +103,122 @@ impl Admin {
             format!("{short:.4} {middle:.4} {long:.4}")
         };
         let transferred = tps(&|totals| totals.transferred);
-        table.extend([
-            ("bootTimestamp", self.settings.started_ms.to_string()),
-            ("runtime", runtime_text(now - self.settings.started_ms)),
-            ("brokerActive", is_active.to_string()),
-            ("brokerVersion", CURRENT_VERSION.to_string()),
-            ("brokerVersionDesc", VERSION_TEXT.to_owned()),
-            ("putMessageTimesTotal", stored(&totals).to_string()),
-            ("putMessageFailedTimes", totals.put_failed.to_string()),
-            ("putMessageSizeTotal", bytes.to_string()),
-            ("putMessageAverageSize", format!("{average:.1}")),
-            ("putTps", tps(&stored)),
-            ("getFoundTps", tps(&|totals| totals.found)),
-            ("getMissTps", tps(&|totals| totals.missed)),
-            ("getTotalTps", tps(&|totals| totals.found + totals.missed)),
-            ("getTransferredTps", transferred.clone()),
+        entries! { table;
+            "bootTimestamp" = self.settings.started_ms;
+            "runtime" = runtime_text(now - self.settings.started_ms);
+            "brokerActive" = is_active;
+            "brokerVersion" = CURRENT_VERSION;
+            "brokerVersionDesc" = VERSION_TEXT;
+            "putMessageTimesTotal" = stored(&totals);
+            "putMessageFailedTimes" = totals.put_failed;
+            "putMessageSizeTotal" = bytes;
+            "putMessageAverageSize" = format!("{average:.1}");
+            "putTps" = tps(&stored);
+            "getFoundTps" = tps(&|totals| totals.found);
+            "getMissTps" = tps(&|totals| totals.missed);
+            "getTotalTps" = tps(&|totals| totals.found + totals.missed);
+            "getTransferredTps" = transferred;
             // The spelling that 4.x tools ask for, and fail without.
-            ("getTransferedTps", transferred),
-        ]);
+            "getTransferedTps" = transferred;
+        }
         let hour = local_hour(now);
-        let (put, got) = match serving {
-            true => (
-                self.cx.stats.days(&Key::Stored, now, hour),
-                self.cx.stats.days(&Key::Got, now, hour),
-            ),
+        let [put, got] = match serving {
+            true => [Key::Stored, Key::Got].map(|key| self.cx.stats.days(&key, now, hour)),
             false => Default::default(),
         };
         // Tools take differences of these, so where they begin does not matter.
-        table.extend([
-            ("msgPutTotalYesterdayMorning", "0".to_owned()),
-            ("msgPutTotalTodayMorning", put.yesterday.to_string()),
-            (
-                "msgPutTotalTodayNow",
-                (put.yesterday + put.today).to_string(),
-            ),
-            ("msgGetTotalYesterdayMorning", "0".to_owned()),
-            ("msgGetTotalTodayMorning", got.yesterday.to_string()),
-            (
-                "msgGetTotalTodayNow",
-                (got.yesterday + got.today).to_string(),
-            ),
-        ]);
+        entries! { table;
+            "msgPutTotalYesterdayMorning" = 0;
+            "msgPutTotalTodayMorning" = put.yesterday;
+            "msgPutTotalTodayNow" = put.yesterday + put.today;
+            "msgGetTotalYesterdayMorning" = 0;
+            "msgGetTotalTodayMorning" = got.yesterday;
+            "msgGetTotalTodayNow" = got.yesterday + got.today;
+        }
     }
 
     /// How long sends and pulls take, from a request's arrival to its answer.
-    fn add_latencies(&self, table: &mut BTreeMap<&'static str, String>) {
+    fn add_latencies(&self, table: &mut Table) {
         let requests = &self.cx.stats.requests;
         let longest = |timed| requests.durations(timed).longest / 1_000_000;
         let recent = self.cx.stats.recent_sends();
         let quantile = |share| format!("{:.2}", recent.quantile_us(share) as f64 / 1000.0);
-        table.extend([
-            (
-                "putMessageEntireTimeMax",
-                longest(Timed::SendStored).to_string(),
-            ),
-            (
-                "getMessageEntireTimeMax",
-                longest(Timed::PullFound).to_string(),
-            ),
-            ("putMessageDistributeTime", distribution_text(&recent)),
-            ("putLatency99", quantile(0.99)),
-            ("putLatency999", quantile(0.999)),
-        ]);
+        entries! { table;
+            "putMessageEntireTimeMax" = longest(Timed::SendStored);
+            "getMessageEntireTimeMax" = longest(Timed::PullFound);
+            "putMessageDistributeTime" = distribution_text(&recent);
+            "putLatency99" = quantile(0.99);
+            "putLatency999" = quantile(0.999);
+        }
     }
 
-    fn add_store(&self, table: &mut BTreeMap<&'static str, String>) {
+    fn add_store(&self, table: &mut Table) {
         let marks = self.cx.group.watermarks();
         let state_end = self.cx.state().applied_position();
         let log = &self.cx.group.store().log;
-        let send = Live::new(self.cx.config.topics.owner(), |settings| &settings.send);
+        let unflushed = marks.log_end.saturating_sub(marks.flushed_position);
         let space = log.space().ok();
         let ratio = space.map_or(-1.0, |space| space.used_ratio());
         let state = self.cx.group.store().space().ok();
         let state_ratio = state.map_or(-1.0, |space| space.used_ratio());
         let capacity = space.map_or_else(String::new, |space| {
-            format!(
-                "Total : {}, Free : {}.",
-                size_text(space.total),
-                size_text(space.available)
-            )
+            let (total, free) = (size_text(space.total), size_text(space.available));
+            format!("Total : {total}, Free : {free}.")
         });
         let index = |id: Option<raftmq_store::LogId>| {
             id.map_or_else(|| "-1".to_owned(), |id| id.index.to_string())
         };
-        table.extend([
-            ("commitLogMinOffset", marks.log_start.to_string()),
-            ("commitLogMaxOffset", marks.log_end.to_string()),
-            ("commitLogDiskRatio", format!("{ratio:.4}")),
-            ("consumeQueueDiskRatio", format!("{state_ratio:.4}")),
-            ("commitLogDirCapacity", capacity),
-            (
-                "remainHowManyDataToFlush",
-                size_text(marks.log_end.saturating_sub(marks.flushed_position)),
-            ),
-            ("remainHowManyDataToCommit", "0 B".to_owned()),
-            ("remainTransientStoreBufferNumbs", i32::MAX.to_string()),
-            (
-                "dispatchBehindBytes",
-                marks.log_end.saturating_sub(state_end).to_string(),
-            ),
-            ("dispatchMaxBuffer", "0".to_owned()),
-            ("pageCacheLockTimeMills", "0".to_owned()),
-            (
-                "earliestMessageTimeStamp",
-                queues::earliest_store_time(log).unwrap_or(-1).to_string(),
-            ),
-            (
-                "startAcceptSendRequestTimeStamp",
-                send.get().accept_from_ms.to_string(),
-            ),
-            ("raftAppliedIndex", index(marks.applied)),
-            ("raftCommittedIndex", index(marks.committed)),
-            ("raftLastIndex", index(marks.last)),
-            ("raftFlushedPosition", marks.flushed_position.to_string()),
-            ("raftMemberId", self.cx.group.self_id().to_string()),
-            ("raftTerm", self.cx.role().term.to_string()),
-        ]);
-        table.extend(crate::config::routed_address().map(|it| ("raftHostAddress", it.to_string())));
+        entries! { table;
+            "commitLogMinOffset" = marks.log_start;
+            "commitLogMaxOffset" = marks.log_end;
+            "commitLogDiskRatio" = format!("{ratio:.4}");
+            "consumeQueueDiskRatio" = format!("{state_ratio:.4}");
+            "commitLogDirCapacity" = capacity;
+            "remainHowManyDataToFlush" = size_text(unflushed);
+            "remainHowManyDataToCommit" = "0 B";
+            "remainTransientStoreBufferNumbs" = i32::MAX;
+            "dispatchBehindBytes" = marks.log_end.saturating_sub(state_end);
+            "dispatchMaxBuffer" = 0;
+            "pageCacheLockTimeMills" = 0;
+            "earliestMessageTimeStamp" = queues::earliest_store_time(log).unwrap_or(-1);
+            "startAcceptSendRequestTimeStamp" = self.cx.config.send.get().accept_from_ms;
+            "raftAppliedIndex" = index(marks.applied);
+            "raftCommittedIndex" = index(marks.committed);
+            "raftLastIndex" = index(marks.last);
+            "raftFlushedPosition" = marks.flushed_position;
+            "raftMemberId" = self.cx.group.self_id();
+            "raftTerm" = self.cx.role().term;
+        }
+        let dir = log.options().dir.display();
+        table.insert(format!("commitLogDiskRatio_{dir}"), format!("{ratio:.4}"));
+        if let Some(address) = crate::config::routed_address() {
+            entries! { table; "raftHostAddress" = address; }
+        }
     }
 
     /// Trims, free space, damage and its repair, and trouble with the disk.
-    fn add_health(&self, table: &mut BTreeMap<&'static str, String>) {
+    fn add_health(&self, table: &mut Table) {
         let store = self.cx.group.store();
         let (log, scrub) = (store.log.stats(), self.cx.group.scrub_stats());
         let trouble = *self.cx.group.disk_trouble().borrow();
         let budget = store.log.budget();
-        table.extend([
-            ("pendingBytes", budget.pending_bytes.to_string()),
-            (
-                "pendingBytesMax",
-                budget.pending_max.min(budget.disk_bytes).to_string(),
-            ),
-            ("pendingFull", budget.pending_full().unwrap_or_default()),
-            (
-                "retentionPinned",
-                self.retention.pinned().unwrap_or_default(),
-            ),
-            ("retentionLastTrim", self.last_trim_text()),
-            (
-                "retentionManualRounds",
-                self.retention.manual_rounds().to_string(),
-            ),
-            ("storeLogStart", store.state.log_start().to_string()),
-            (
-                "storeFull",
-                store
-                    .log
-                    .full()
-                    .map_or_else(String::new, |why| why.to_string()),
-            ),
-            ("storeDamageKnown", log.holes.to_string()),
-            ("storeDamageRepaired", log.repaired.to_string()),
-            ("storeScrubBytes", scrub.bytes().to_string()),
-            ("storeScrubPasses", scrub.passes().to_string()),
-            ("storeScrubFound", scrub.found().to_string()),
-            (
-                "raftDiskTrouble",
-                trouble.map_or_else(String::new, |trouble| trouble.to_string()),
-            ),
-            ("raftRecovering", self.cx.group.recovering().to_string()),
-        ]);
+        entries! { table;
+            "pendingBytes" = budget.pending_bytes;
+            "pendingBytesMax" = budget.pending_max.min(budget.disk_bytes);
+            "pendingFull" = budget.pending_full().unwrap_or_default();
+            "retentionPinned" = self.retention.pinned().unwrap_or_default();
+            "retentionLastTrim" = self.last_trim_text();
+            "retentionManualRounds" = self.retention.manual_rounds();
+            "storeLogStart" = store.state.log_start();
+            "storeFull" = store.log.full().map_or_else(String::new, |why| why.to_string());
+            "storeDamageKnown" = log.holes;
+            "storeDamageRepaired" = log.repaired;
+            "storeScrubBytes" = scrub.bytes();
+            "storeScrubPasses" = scrub.passes();
+            "storeScrubFound" = scrub.found();
+            "raftDiskTrouble" = trouble.map_or_else(String::new, |it| it.to_string());
+            "raftRecovering" = self.cx.group.recovering();
+        }
     }
 
     /// The last trim that this member brought about; empty if there was none.
@@ -284,51 +238,26 @@ impl Admin {
 
     /// Sizes of RocketMQ's thread pool queues. Here only sends wait, until they are proposed. A
     /// long poll is in no such queue, and alerts take a pull in one for overload.
-    fn add_queues(&self, table: &mut BTreeMap<&'static str, String>) {
-        let zero = || "0".to_owned();
-        for key in [
-            "timerReadBehind",
-            "timerOffsetBehind",
-            "timerCongestNum",
-            "sendThreadPoolQueueHeadWaitTimeMills",
-            "pullThreadPoolQueueSize",
-            "pullThreadPoolQueueHeadWaitTimeMills",
-            "litePullThreadPoolQueueSize",
-            "litePullThreadPoolQueueHeadWaitTimeMills",
-            "queryThreadPoolQueueSize",
-            "queryThreadPoolQueueHeadWaitTimeMills",
-            "ackThreadPoolQueueSize",
-            "ackThreadPoolQueueHeadWaitTimeMills",
-            "EndTransactionQueueSize",
-        ] {
-            table.insert(key, zero());
-        }
+    fn add_queues(&self, table: &mut Table) {
         let timers_stored = self.cx.stats.topic_put_tps(TIMER_TOPIC);
-        table.insert("timerEnqueueTps", format!("{timers_stored:.4}"));
-        table.insert("timerDequeueTps", "0.0".to_owned());
+        let setting = |key: &str| self.settings.at_start.get(key).map_or("0", String::as_str);
+        entries! { table;
+            "timerReadBehind" = 0;
+            "timerOffsetBehind" = 0;
+            "timerCongestNum" = 0;
+            "timerEnqueueTps" = format!("{timers_stored:.4}");
+            "timerDequeueTps" = "0.0";
+            "pullsHeld" = self.pulls.held();
+            "EndTransactionQueueSize" = 0;
+            "EndTransactionThreadPoolQueueCapacity" = setting("endTransactionPoolQueueCapacity");
+        }
         let waiting = self.cx.group.proposer_load().submissions;
-        table.insert("sendThreadPoolQueueSize", waiting.to_string());
-        table.insert("pullsHeld", self.pulls.held().to_string());
-        for setting in [
-            "sendThreadPoolQueueCapacity",
-            "pullThreadPoolQueueCapacity",
-            "litePullThreadPoolQueueCapacity",
-            "queryThreadPoolQueueCapacity",
-            "ackThreadPoolQueueCapacity",
-            "endTransactionPoolQueueCapacity",
-        ] {
-            let key = match setting {
-                "endTransactionPoolQueueCapacity" => "EndTransactionThreadPoolQueueCapacity",
-                same => same,
-            };
-            table.insert(
-                key,
-                self.settings
-                    .at_start
-                    .get(setting)
-                    .cloned()
-                    .unwrap_or_else(zero),
-            );
+        for pool in ["send", "pull", "litePull", "query", "ack"] {
+            let key = |suffix: &str| format!("{pool}ThreadPoolQueue{suffix}");
+            let size = if pool == "send" { waiting } else { 0 };
+            table.insert(key("Size"), size.to_string());
+            table.insert(key("HeadWaitTimeMills"), "0".to_owned());
+            table.insert(key("Capacity"), setting(&key("Capacity")).to_owned());
         }
     }
 }

@@ -8,10 +8,8 @@ pub(super) fn write_adoption(page: &mut Page, adoption: &Adoption) {
     let Ok(status) = adoption.status() else {
         return;
     };
-    let (help, stage) = (
-        "1 for the stage of the adoption.",
-        status.row.stage.to_string(),
-    );
+    let help = "1 for the stage of the adoption.";
+    let stage = status.row.stage.to_string();
     page.gauge("raftmq_adoption_stage", help, &[("stage", &stage)], 1u64);
     let help = "Messages that were copied from the adopted broker.";
     page.gauge("raftmq_adoption_copied_messages", help, &[], status.copied);

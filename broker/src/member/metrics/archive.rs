@@ -34,10 +34,9 @@ pub(super) fn write_archive(page: &mut Page, archive: &Archive, is_leader: bool)
             "How long the oldest sealed segment has waited to be archived.";
         gauge "raftmq_archive_cache_bytes" = status.cache_bytes,
             "Memory for archived messages, including fetches in flight.";
+        counter "raftmq_archive_dropped_messages_total" = status.dropped_messages,
+            "Messages that were trimmed before they were archived (archiveDropWhenFull).";
     }
-    let name = "raftmq_archive_dropped_messages_total";
-    let help = "Messages that were trimmed before they were archived (archiveDropWhenFull).";
-    page.counter(name, help, &[], status.dropped_messages);
     if let Some(backup) = status.backup.filter(|_| is_leader) {
         write_backup(page, &backup);
     }

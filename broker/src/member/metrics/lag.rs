@@ -37,13 +37,8 @@ impl Lag {
     pub(super) fn age(&self, dispatch: &Dispatch) -> Option<i64> {
         let (state, now_ms) = (dispatch.cx.state(), dispatch.cx.now_ms());
         let stored = |it: &(i32, u64)| queues::store_time_at(state, &self.name.1, it.0, it.1);
-        match self
-            .behind
-            .iter()
-            .filter_map(stored)
-            .chain(self.lite_oldest_ms)
-            .min()
-        {
+        let times = self.behind.iter().filter_map(stored);
+        match times.chain(self.lite_oldest_ms).min() {
             None if self.is_lite && self.messages > 0 => None,
             oldest => Some(oldest.map_or(0, |it| now_ms.saturating_sub(it).max(0))),
         }
@@ -54,17 +49,13 @@ impl Lag {
 pub(super) fn largest_lags(dispatch: &Dispatch) -> Vec<Lag> {
     let (mut lags, lite) = (lags(dispatch.cx.state()), lite_lags(dispatch));
     let of_lite = std::collections::HashSet::<_>::from_iter(lite.iter().map(|it| &it.name));
-    lags.retain(
-        |Lag {
-             name: key @ (group, topic),
-             ..
-         }| {
-            // Unsubscribing leaves the offsets behind.
-            let is_wanted = name::is_retry_topic(topic)
-                || !dispatch.clients.registry().has_dropped(group, topic);
-            is_wanted && !of_lite.contains(key)
-        },
-    );
+    lags.retain(|lag| {
+        let (group, topic) = &lag.name;
+        // Unsubscribing leaves the offsets behind.
+        let is_wanted =
+            name::is_retry_topic(topic) || !dispatch.clients.registry().has_dropped(group, topic);
+        is_wanted && !of_lite.contains(&lag.name)
+    });
     for lag in &mut lags {
         if let Some((open, acked)) = dispatch.pops.open_and_acked(&lag.name.0, &lag.name.1) {
             (lag.messages, lag.open) = (lag.messages.saturating_sub(acked), Some(open));
@@ -173,10 +164,8 @@ fn lite_lags(dispatch: &Dispatch) -> Vec<Lag> {
                 let _unwanted = sender.send((nth, lites.oldest_unconsumed(&group).await));
             }
         };
-        dispatch
-            .cx
-            .runtime
-            .spawn(async { tokio::time::timeout(LITE_WITHIN, read).await });
+        let bounded = async { tokio::time::timeout(LITE_WITHIN, read).await };
+        dispatch.cx.runtime.spawn(bounded);
         while let Ok((nth, oldest_ms)) = ages.recv_timeout(LITE_WITHIN) {
             lags[nth].lite_oldest_ms = oldest_ms;
         }

@@ -29,19 +29,13 @@ pub(super) fn write_lite(page: &mut Page, lites: &Lites) {
         write_group(page, &[("consumer_group", group), ("topic", topic)], counts);
     }
     let faulty = statuses.iter().filter(|it| it.1.fault.is_some()).count();
-    let help = "Parent topics whose new messages do not reach their lite topics.";
-    page.gauge("raftmq_lite_failing_parents", help, &[], faulty);
-    let (help, max) = (
-        "Maximum number of lite topics across all parent topics.",
-        lites.cx.config.lite.topics_max,
-    );
-    page.gauge("raftmq_lite_topics_limit", help, &[], max);
-    let (help, max) = (
-        "maxLiteSubscriptionCount.",
-        lites.cx.config.lite.subscriptions_max,
-    );
-    page.gauge("raftmq_lite_subscriptions_limit", help, &[], max);
     metrics! { page, &[];
+        gauge "raftmq_lite_failing_parents" = faulty,
+            "Parent topics whose new messages do not reach their lite topics.";
+        gauge "raftmq_lite_topics_limit" = lites.cx.config.lite.topics_max,
+            "Maximum number of lite topics across all parent topics.";
+        gauge "raftmq_lite_subscriptions_limit" = lites.cx.config.lite.subscriptions_max,
+            "maxLiteSubscriptionCount.";
         counter "raftmq_lite_expired_total" = lites.shared.expired.load(Relaxed),
             "Lite topics that have expired.";
         counter "raftmq_lite_skipped_total" = lites.shared.skipped.load(Relaxed),

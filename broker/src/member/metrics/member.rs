@@ -140,17 +140,17 @@ impl MemberFigures {
             servers.iter().map(Server::connections).sum::<usize>()
         });
         let by_endpoint = self.endpoint.as_ref().map_or(0, |count| count());
-        let help = "Open connections from clients and tools.";
-        page.gauge("raftmq_connections", help, &[], connections + by_endpoint);
         let (producers, consumers) = dispatch.clients.registry().counts();
-        let help =
-            "Producers that send heartbeats to this member, counted once per producer group.";
-        page.gauge("raftmq_producers", help, &[], producers);
-        let help =
-            "Consumers that send heartbeats to this member, counted once per consumer group.";
-        page.gauge("raftmq_consumers", help, &[], consumers);
-        let help = "Long polls that are waiting for messages.";
-        page.gauge("raftmq_pulls_held", help, &[], dispatch.pulls.held());
+        metrics! { page, &[];
+            gauge "raftmq_connections" = connections + by_endpoint,
+                "Open connections from clients and tools.";
+            gauge "raftmq_producers" = producers,
+                "Producers that send heartbeats to this member, counted once per producer group.";
+            gauge "raftmq_consumers" = consumers,
+                "Consumers that send heartbeats to this member, counted once per consumer group.";
+            gauge "raftmq_pulls_held" = dispatch.pulls.held(),
+                "Long polls that are waiting for messages.";
+        }
         for (code, outcome, count) in dispatch.cx.stats.requests.counts() {
             let help =
                 "Client requests that this member responded to, by request code and response code.";
@@ -189,8 +189,7 @@ impl MemberFigures {
         let (largest, others) = tops.topics.tell(stats.topic_totals(), NAMES_TOLD);
         let largest = largest.iter().map(|(topic, told)| (&**topic, *told));
         for (topic, [messages, bytes]) in largest.chain([(OTHERS, others)]) {
-            let labels = [("topic", topic)];
-            metrics! { page, &labels;
+            metrics! { page, &[("topic", topic)];
                 counter "raftmq_topic_stored_messages_total" = messages,
                     "Messages applied on this member, by topic: the 50 largest, and all others \
                      together.";
@@ -203,8 +202,7 @@ impl MemberFigures {
             .iter()
             .map(|((group, topic), told)| (&**group, &**topic, *told));
         for (group, topic, [messages, bytes]) in largest.chain([(OTHERS, OTHERS, others)]) {
-            let labels = [("consumer_group", group), ("topic", topic)];
-            metrics! { page, &labels;
+            metrics! { page, &[("consumer_group", group), ("topic", topic)];
                 counter "raftmq_group_delivered_messages_total" = messages,
                     "Messages that this member delivered to consumers, by group and topic: the 50 \
                      largest, and all others together.";
@@ -275,6 +273,7 @@ fn write_health(page: &mut Page, group: &Group) {
 fn write_log(page: &mut Page, group: &Group) {
     let marks = group.watermarks();
     let store = group.store();
+    let (load, log) = (group.proposer_load(), store.log.stats());
     metrics! { page, &[];
         gauge "raftmq_log_start_position_bytes" = marks.log_start,
             "Position of the first byte of the commit log that can be read (commitLogMinOffset).";
@@ -290,21 +289,17 @@ fn write_log(page: &mut Page, group: &Group) {
             "Index of the last entry known to be committed.";
         gauge "raftmq_raft_last_index" = marks.last.map_or(0, |id| id.index),
             "Index of the last entry that was appended.";
-    }
-    let load = group.proposer_load();
-    metrics! { page, &[];
         gauge "raftmq_proposer_waiting_submissions" = load.submissions,
             "Sends and metadata changes that are waiting to be proposed.";
         gauge "raftmq_proposer_waiting_bytes" = load.bytes,
             "Bytes of the sends and metadata changes that are waiting to be proposed.";
         gauge "raftmq_proposer_entries_in_flight" = load.entries,
             "Entries that were proposed and have no outcome yet.";
+        gauge "raftmq_log_damaged_places" = log.holes,
+            "Known corrupt ranges of the commit log that are not repaired yet.";
+        counter "raftmq_log_repaired_places_total" = log.repaired,
+            "Corrupt ranges of the commit log that were repaired from other members.";
     }
-    let log = store.log.stats();
-    let help = "Known corrupt ranges of the commit log that are not repaired yet.";
-    page.gauge("raftmq_log_damaged_places", help, &[], log.holes);
-    let help = "Corrupt ranges of the commit log that were repaired from other members.";
-    page.counter("raftmq_log_repaired_places_total", help, &[], log.repaired);
 }
 
 fn write_durations(page: &mut Page, dispatch: &Dispatch) {

@@ -137,16 +137,12 @@ fn write_budget(page: &mut Page, budget: &Budget) {
         let help = "Memory limit for client connections.";
         page.gauge("raftmq_connection_memory_limit_bytes", help, &labels, limit);
     }
-    let (name, help) = (
-        "raftmq_slow_connections_closed_total",
-        "Connections closed for missing a read or write deadline.",
-    );
-    page.counter(name, help, &[], budget.evictions());
-    let (name, help) = (
-        "raftmq_responses_dropped_total",
-        "Frames not sent because the response pool was full.",
-    );
-    page.counter(name, help, &[], budget.rejections());
+    metrics! { page, &[];
+        counter "raftmq_slow_connections_closed_total" = budget.evictions(),
+            "Connections closed for missing a read or write deadline.";
+        counter "raftmq_responses_dropped_total" = budget.rejections(),
+            "Frames not sent because the response pool was full.";
+    }
 }
 
 /// Exposes the figures where the configurations of the process want it: at the first address that one of them sets, or else at the default
@@ -158,10 +154,8 @@ pub fn export<'a>(
     configs: impl IntoIterator<Item = &'a Config>,
     figures: Arc<ProcessFigures>,
 ) -> anyhow::Result<Option<Exporter>> {
-    let wanted: Vec<&MetricsConfig> = configs
-        .into_iter()
-        .filter_map(|config| config.node.metrics.as_ref())
-        .collect();
+    let wanted = configs.into_iter().flat_map(|config| &config.node.metrics);
+    let wanted: Vec<&MetricsConfig> = wanted.collect();
     let given = wanted.iter().find(|wanted| wanted.is_given);
     let Some(config) = given.or_else(|| wanted.first()) else {
         return Ok(None);

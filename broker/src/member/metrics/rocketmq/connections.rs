@@ -15,10 +15,8 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch, limit: usize) {
     let census = async move { drop(sender.send(clients.census().await)) };
     dispatch.cx.runtime.spawn(census);
     let (mut producers, mut consumers) = (BTreeMap::new(), BTreeMap::new());
-    for client in receiver
-        .recv_timeout(peers::PATIENT * 2)
-        .unwrap_or_default()
-    {
+    let census = receiver.recv_timeout(peers::PATIENT * 2);
+    for client in census.unwrap_or_default() {
         let software = (client.language, version_label(client.version));
         let count: &mut u64 = match client.mode {
             Some(mode) => consumers.entry((client.group, mode, software)).or_default(),

@@ -79,13 +79,10 @@ pub(super) fn write_timers(page: &mut Page, group: &Group, limit: usize) {
         let help = "Pending delayed messages, by the time until their delivery.";
         page.gauge("rocketmq_timer_message_snapshot", help, &labels, count);
     }
-    let help = "Pending delayed messages whose delivery time has passed.";
-    page.gauge("rocketmq_timer_dequeue_lag", help, &STORAGE, overdue);
-    let name = "rocketmq_timer_dequeue_latency_milliseconds";
-    page.gauge(
-        name,
-        "How overdue the earliest pending delayed message is.",
-        &STORAGE,
-        late_ms,
-    );
+    metrics! { page, &STORAGE;
+        gauge "rocketmq_timer_dequeue_lag" = overdue,
+            "Pending delayed messages whose delivery time has passed.";
+        gauge "rocketmq_timer_dequeue_latency_milliseconds" = late_ms,
+            "How overdue the earliest pending delayed message is.";
+    }
 }
