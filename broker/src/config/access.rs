@@ -8,18 +8,17 @@ use parking_lot::Mutex;
 use raftmq_access::{Local, Watcher, check_credentials};
 use raftmq_proto::properties_file::{Parsed, trim_blanks};
 use raftmq_proto::signature::Credentials;
+use raftmq_server::config::HIDDEN;
 use serde_json::{Map, Value};
 
 use super::environment::Environment;
 use super::values::Values;
-use super::{ConfigError, keys, refused};
+use super::{ConfigError, items, keys, refused};
 
 const INIT_USER: &str = "initAuthenticationUser";
 const INNER: &str = "innerClientAuthenticationCredentials";
 const MAX_AGE: &str = "accessRulesMaxAgeMillis";
 const MIGRATE: &str = "migrateAuthFromV1Enabled";
-/// Replaces a value with a password wherever settings are shown.
-const HIDDEN: &str = "******";
 
 /// The keys that name a Java class, and the prefixes of RocketMQ's own classes for each.
 const CLASSES: [(&str, &[&str]); 3] = [
@@ -99,10 +98,8 @@ pub(super) fn access(
         let allowed = format!("a name other than that in {INIT_USER}, or the same password");
         return Err(refused(INNER, HIDDEN, &allowed));
     }
-    let (is_v1, authorize_v2) = (
-        values.flag("aclEnable"),
-        values.flag("authorizationEnabled"),
-    );
+    let is_v1 = values.flag("aclEnable");
+    let authorize_v2 = values.flag("authorizationEnabled");
     let is_v2 = authorize_v2 || values.flag("authenticationEnabled");
     if is_v2 && !values.flag("authenticationEnabled") {
         let text = "authorizationEnabled = true also turns on authenticationEnabled";
@@ -158,10 +155,9 @@ pub(super) fn check_classes(values: &Values) -> Result<(), ConfigError> {
             let Some(key) = keys::find(&format!("{package}{role}")) else {
                 continue;
             };
-            let directory = if role == "Strategy" {
-                "strategy"
-            } else {
-                "provider"
+            let directory = match role {
+                "Strategy" => "strategy",
+                _ => "provider",
             };
             let class = |prefix| {
                 format!("org.apache.rocketmq.auth.{package}.{directory}.{prefix}{side}{role}")
@@ -223,8 +219,7 @@ fn white_list(
     is_used: bool,
 ) -> Result<(Vec<i32>, Vec<String>), ConfigError> {
     let (mut codes, mut rpcs) = (Vec::new(), Vec::new());
-    let items = values.text(key).split(',').map(str::trim);
-    for item in items.filter(|item| is_used && !item.is_empty()) {
+    for item in items(values.text(key), ',').filter(|_| is_used) {
         match item.parse() {
             Ok(code) => codes.push(code),
             Err(_) if item.starts_with("apache.rocketmq.v2.") => rpcs.push(item.to_owned()),
@@ -245,10 +240,8 @@ fn acl_files(
     environment: &Environment,
     is_required: bool,
 ) -> Result<Option<Watcher>, ConfigError> {
-    let Some(key) = ["aclEnable", MIGRATE]
-        .into_iter()
-        .find(|it| values.flag(it))
-    else {
+    let mut switches = ["aclEnable", MIGRATE].into_iter();
+    let Some(key) = switches.find(|it| values.flag(it)) else {
         return Ok(None);
     };
     let property = |name: &str| environment.java_property(name);
@@ -266,10 +259,8 @@ fn acl_files(
         Some(home) => {
             // RocketMQ appends the name to the home directory, even if it starts with a slash.
             let name = property("rocketmq.acl.plain.file").unwrap_or("conf/plain_acl.yml");
-            let (directory, main) = (
-                home.join("conf/acl"),
-                home.join(name.trim_start_matches('/')),
-            );
+            let directory = home.join("conf/acl");
+            let main = home.join(name.trim_start_matches('/'));
             let (file, more) = (main.display(), directory.display());
             let missing = format!("{file} is missing or empty, and {more} has no ACL file");
             let watcher = Watcher::load(Some(directory), main);

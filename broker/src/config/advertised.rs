@@ -40,7 +40,7 @@ pub(super) fn advertised(values: &mut Values) -> Result<Advertised, ConfigError>
     }
     let Ok(port @ 3..) = values.text(PORT).parse::<u16>() else {
         let allowed = "3 to 65535 (the VIP channel uses the port two below)";
-        return Err(refused(PORT, values.text(PORT), allowed));
+        return Err(values.rejected(PORT, allowed));
     };
     let host = values.text(HOST).trim_matches(['[', ']']).to_owned();
     let advertised = Advertised { host, port };
@@ -64,7 +64,7 @@ pub(super) fn advertised(values: &mut Values) -> Result<Advertised, ConfigError>
             "{} is the leaderEndpoint, and each member needs an address of its own",
             advertised.address()
         );
-        return Err(refused(PORT, values.text(PORT), &allowed));
+        return Err(values.rejected(PORT, &allowed));
     }
     Ok(advertised)
 }

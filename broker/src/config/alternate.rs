@@ -28,7 +28,7 @@ pub(super) fn read(values: &Values) -> Result<Alternate, ConfigError> {
         Some(_) if endpoint == own => "an address that differs from alternateAddress",
         _ => return Ok(Alternate { own, endpoint }),
     };
-    Err(refused(ENDPOINT, values.text(ENDPOINT), allowed))
+    Err(values.rejected(ENDPOINT, allowed))
 }
 
 fn address(values: &Values, key: &'static str) -> Result<Option<String>, ConfigError> {

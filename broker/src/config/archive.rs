@@ -7,7 +7,6 @@ use std::time::Duration;
 use raftmq_archive::{Bucket, Location, Options, without_credentials};
 use raftmq_proto::retention;
 
-use super::checked::count;
 use super::group_retention::{BACKUP_WINDOW, DEFAULT_RETENTION};
 use super::keys::{self, KEYS};
 use super::running::Live;
@@ -27,7 +26,6 @@ const SERVER_KEYS: [&str; 9] = [
     "archiveSecurityToken",
     "archiveKeyPath",
 ];
-const MIB: i64 = 1024 * 1024;
 
 /// A member's bucket, and what it does with it as the leader.
 #[derive(Clone)]
@@ -123,10 +121,6 @@ pub(super) fn connection(values: &mut Values) -> Result<(Option<Location>, Bucke
     Ok((Some(location), bucket))
 }
 
-pub(super) fn cache_bytes(values: &mut Values) -> usize {
-    count(values, "archiveCacheBytes", MIB, 1024 * 1024 * MIB)
-}
-
 /// A mistyped time is an error: its default would delete history.
 fn time(values: &Values, key: &'static str) -> Result<Option<Duration>, ConfigError> {
     let text = values.text(key);
@@ -147,13 +141,13 @@ pub(super) fn options(
         let when = "on new messages unless it exceeds fileReservedTime";
         warn_unused(values, [DEFAULT_RETENTION], when);
     }
-    let delay = values.number("archiveDeleteDelaySeconds", 0, 30 * 86_400);
+    let delete_delay = values.seconds("archiveDeleteDelaySeconds", 0, 30 * 86_400);
     Ok(Options {
         local_retention,
         default_retention,
-        rate_max: values.number("archiveRateMax", 0, i64::MAX).unsigned_abs(),
+        rate_max: values.unsigned("archiveRateMax", 0, i64::MAX),
         drop_when_full: values.flag("archiveDropWhenFull"),
-        delete_delay: Duration::from_secs(delay.unsigned_abs()),
+        delete_delay,
         backup_window: time(values, BACKUP_WINDOW)?,
     })
 }

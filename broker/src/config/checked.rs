@@ -9,6 +9,7 @@ use raftmq_proto::body::MessageRequestMode;
 use raftmq_proto::link::{PULL_BYTES_MAX, PULL_MESSAGES_MAX};
 use raftmq_proto::{address, properties_file, table};
 use raftmq_raft::{GroupOptions, Peer};
+use raftmq_store::FlushMode;
 use raftmq_store::inspect::Marks;
 
 use super::advertised::advertised;
@@ -23,8 +24,8 @@ use super::retention::retention;
 use super::running::{Changeable, Live, LiveSettings};
 use super::values::Values;
 use super::{
-    ClientConfig, Config, ConfigError, EndpointConfig, FlushDisk, GroupConfig, ListenConfig,
-    LogConfig, MetricsConfig, NameserverConfig, NodeConfig, PullSettings, QuerySettings, Remedies,
+    ClientConfig, Config, ConfigError, EndpointConfig, GroupConfig, ListenConfig, LogConfig,
+    MetricsConfig, NameserverConfig, NodeConfig, PullSettings, QuerySettings, Remedies,
     SendSettings, StoreConfig, TopicSettings, refused,
 };
 
@@ -92,10 +93,8 @@ fn check(
     let listen = listen(values)?;
     let (self_id, peers) = membership(values, &listen)?;
     let me = own_entry(&peers, self_id)?.clone();
-    let group_name = values
-        .optional("dLegerGroup")
-        .unwrap_or(&broker_name)
-        .to_owned();
+    let group_name = values.optional("dLegerGroup");
+    let group_name = group_name.unwrap_or(&broker_name).to_owned();
     values.set("dLegerGroup", group_name.as_str());
     let endpoint = endpoint(values, &listen, &me)?;
     let mut taken = vec![listen.port, listen.port - 2, me.port];
@@ -112,14 +111,10 @@ fn check(
         segment_bytes: segment_bytes(values, changeable.send.body_max)?,
         peers,
     };
-    for (key, name) in [
-        ("brokerClusterName", &group.cluster),
-        ("brokerName", &group.broker_name),
-    ] {
-        check_name(key, name)?;
-    }
+    check_name("brokerClusterName", &group.cluster)?;
+    check_name("brokerName", &group.broker_name)?;
     let preferred_leaders = preferred_leaders(values, &group.peers)?;
-    let shutdown_forward = millis(values, "shutdownForwardMs", 0, 600_000);
+    let shutdown_forward = values.millis("shutdownForwardMs", 0, 600_000);
     let bind = SocketAddr::new(listen.bind, me.port);
     let raft = GroupOptions {
         tls: tls.members.clone(),
@@ -145,20 +140,17 @@ fn check(
     let lite = super::lite::read(values);
     let clients = ClientConfig {
         notify_changes: values.flag("notifyConsumerIdsChangedEnable"),
-        expiry: millis(values, "channelExpiredTimeout", 10_000, 3_600_000),
-        problem_after: millis(values, "consumerProblemAfter", 30_000, 86_400_000),
+        expiry: values.millis("channelExpiredTimeout", 10_000, 3_600_000),
+        problem_after: values.millis("consumerProblemAfter", 30_000, 86_400_000),
     };
     let logging = LogConfig {
         dir: values.optional("logDir").map(PathBuf::from),
-        keep: count(values, "logKeepFiles", 1, 1000),
-        level: values
-            .optional("logLevel")
-            .filter(|_| values.is_given("logLevel"))
-            .map(str::to_owned),
+        keep: values.count("logKeepFiles", 1, 1000),
+        level: values.stated("logLevel").map(str::to_owned),
     };
     let metrics = metrics(values, listen.bind)?;
     let (location, bucket) = archive::connection(values)?;
-    let cache_bytes = archive::cache_bytes(values);
+    let cache_bytes = values.count("archiveCacheBytes", MIB, 1024 * GIB);
     let permission = changeable.send.permission;
     let running = LiveSettings::new(changeable, values.clone());
     let node = NodeConfig {
@@ -223,8 +215,8 @@ pub(super) fn changeable(values: &mut Values) -> Result<Changeable, ConfigError>
         topics: topics(values),
         pull: pull(values)?,
         query: QuerySettings {
-            max: count(values, "maxMsgsNumBatch", 1, 1000),
-            unique_max: count(values, "defaultQueryMaxNum", 1, 1000),
+            max: values.count("maxMsgsNumBatch", 1, 1000),
+            unique_max: values.count("defaultQueryMaxNum", 1, 1000),
         },
         archive: archive::options(values, retention.options.reserved)?,
         retention,
@@ -242,10 +234,8 @@ fn fill_computed(values: &mut Values, environment: &Environment) {
         values.warnings.push(problem.clone());
     }
     if values.optional("brokerName").is_none() {
-        values.set(
-            "brokerName",
-            environment.host_name.as_deref().unwrap_or("DEFAULT_BROKER"),
-        );
+        let host_name = environment.host_name.as_deref();
+        values.set("brokerName", host_name.unwrap_or("DEFAULT_BROKER"));
     }
     if values.optional("brokerClusterName").is_none() {
         values.set("brokerClusterName", "DefaultCluster");
@@ -269,13 +259,10 @@ fn fill_computed(values: &mut Values, environment: &Environment) {
 }
 
 fn listen(values: &mut Values) -> Result<ListenConfig, ConfigError> {
-    let port = port_of(values)?;
-    let bind = ip_of(values, "bindAddress")?;
-    let idle = values.number("serverChannelMaxIdleTimeSeconds", 1, 86_400);
     Ok(ListenConfig {
-        bind,
-        port,
-        idle: Duration::from_secs(idle.unsigned_abs()),
+        port: port_of(values)?,
+        bind: ip_of(values, "bindAddress")?,
+        idle: values.seconds("serverChannelMaxIdleTimeSeconds", 1, 86_400),
     })
 }
 
@@ -296,26 +283,19 @@ fn endpoint(
         return Ok(None);
     };
     let Some((host, port)) = endpoint_address(text) else {
-        return Err(refused(
-            "leaderEndpoint",
-            text,
-            "host:port that clients can connect to, port 3 to 65535 (the VIP channel uses the port two below)",
-        ));
+        let allowed = "host:port that clients can connect to, port 3 to 65535 (the VIP channel \
+                       uses the port two below)";
+        return Err(refused("leaderEndpoint", text, allowed));
     };
-    let own = [listen.port, listen.port - 2, me.port];
-    if own.contains(&port) || own.contains(&(port - 2)) {
-        return Err(refused(
-            "leaderEndpoint",
-            text,
-            &format!(
-                "the leader listens on it in addition to its own ports, so neither {port} nor {} (two below) may be \
-                 listenPort = {}, listenPort - 2 = {} or the Raft port {}",
-                port - 2,
-                listen.port,
-                listen.port - 2,
-                me.port
-            ),
-        ));
+    let own @ [main, fast, raft] = [listen.port, listen.port - 2, me.port];
+    let below = port - 2;
+    if own.contains(&port) || own.contains(&below) {
+        let allowed = format!(
+            "the leader listens on it in addition to its own ports, so neither {port} nor {below} \
+             (two below) may be listenPort = {main}, listenPort - 2 = {fast} or the Raft port \
+             {raft}"
+        );
+        return Err(refused("leaderEndpoint", text, &allowed));
     }
     let bind = match values.optional("leaderEndpointBindAddress") {
         Some(_) => ip_of(values, "leaderEndpointBindAddress")?,
@@ -346,14 +326,11 @@ pub(super) fn is_host(host: &str) -> bool {
 }
 
 fn port_of(values: &Values) -> Result<u16, ConfigError> {
-    let text = values.text("listenPort");
-    match text.parse::<u16>() {
-        Ok(port) if (3..u16::MAX).contains(&port) => Ok(port),
-        _ => Err(refused(
-            "listenPort",
-            text,
-            "3 to 65534 (the VIP channel uses the port two below, and the advertised HA port is one above)",
-        )),
+    let allowed = "3 to 65534 (the VIP channel uses the port two below, and the advertised HA port \
+                   is one above)";
+    match values.text("listenPort").parse() {
+        Ok(port @ 3..=65_534) => Ok(port),
+        _ => Err(values.rejected("listenPort", allowed)),
     }
 }
 
@@ -363,30 +340,18 @@ fn raft(
     self_id: u64,
     bind: SocketAddr,
 ) -> Result<GroupOptions, ConfigError> {
-    let heartbeat = millis(values, "raftHeartbeatIntervalMs", 10, 10_000);
-    let election_min = millis(values, "raftElectionTimeoutMinMs", 50, 60_000);
-    let election_max = millis(values, "raftElectionTimeoutMaxMs", 60, 120_000);
+    let heartbeat = values.millis("raftHeartbeatIntervalMs", 10, 10_000);
+    let election_min = values.millis("raftElectionTimeoutMinMs", 50, 60_000);
+    let election_max = values.millis("raftElectionTimeoutMaxMs", 60, 120_000);
     if election_min < heartbeat * 3 {
-        let allowed = format!(
-            "at least three times raftHeartbeatIntervalMs ({} ms)",
-            heartbeat.as_millis()
-        );
-        return Err(refused(
-            "raftElectionTimeoutMinMs",
-            values.text("raftElectionTimeoutMinMs"),
-            &allowed,
-        ));
+        let ms = heartbeat.as_millis();
+        let allowed = format!("at least three times raftHeartbeatIntervalMs ({ms} ms)");
+        return Err(values.rejected("raftElectionTimeoutMinMs", &allowed));
     }
     if election_max <= election_min {
-        let allowed = format!(
-            "more than raftElectionTimeoutMinMs ({} ms)",
-            election_min.as_millis()
-        );
-        return Err(refused(
-            "raftElectionTimeoutMaxMs",
-            values.text("raftElectionTimeoutMaxMs"),
-            &allowed,
-        ));
+        let ms = election_min.as_millis();
+        let allowed = format!("more than raftElectionTimeoutMinMs ({ms} ms)");
+        return Err(values.rejected("raftElectionTimeoutMaxMs", &allowed));
     }
     let peers = group.peers.iter().map(|peer| Peer {
         id: peer.id,
@@ -398,19 +363,17 @@ fn raft(
         election_min,
         election_max,
         queue_count_max: queue_count_max(values),
-        queue_bytes_max: count(values, "raftQueueBytesMax", MIB, 64 * 1024 * MIB),
-        padding_percent: count(values, "raftPaddingMaxPercent", 0, 1000),
-        forward_max: count(values, "raftForwardMax", 1, 1_000_000),
+        queue_bytes_max: values.count("raftQueueBytesMax", MIB, 64 * 1024 * MIB),
+        padding_percent: values.count("raftPaddingMaxPercent", 0, 1000),
+        forward_max: values.count("raftForwardMax", 1, 1_000_000),
         held_max: long_polls_max(values),
         join: values.flag("raftJoin"),
         vote_despite_loss: values.flag("raftVoteDespiteLoss"),
         feature_level_max: feature_level_max(values),
-        seed_rate_max: values
-            .number("seedRateMax", 64 * 1024, 10 * GIB)
-            .unsigned_abs(),
+        seed_rate_max: values.unsigned("seedRateMax", 64 * 1024, 10 * GIB),
         standby_lag_max: standby_lag_max(values)?,
-        scrub_rate: values.number("storeScrubRate", 0, 10 * GIB).unsigned_abs(),
-        flush_stall_max: millis(values, "flushStallMax", 200, 600_000),
+        scrub_rate: values.unsigned("storeScrubRate", 0, 10 * GIB),
+        flush_stall_max: values.millis("flushStallMax", 200, 600_000),
         ..GroupOptions::new(&group.name, self_id, peers.collect(), bind)
     })
 }
@@ -423,7 +386,7 @@ fn standby_lag_max(values: &mut Values) -> Result<Option<Duration>, ConfigError>
         ms @ 2000..=86_400_000 => Ok(Some(Duration::from_millis(ms.unsigned_abs()))),
         _ => {
             let allowed = "0 for no limit, or 2000 to 86400000 milliseconds";
-            Err(refused(key, values.text(key), allowed))
+            Err(values.rejected(key, allowed))
         }
     }
 }
@@ -434,7 +397,7 @@ fn queue_count_max(values: &mut Values) -> usize {
         let waiting = values.text("sendThreadPoolQueueCapacity").to_owned();
         values.set("raftQueueCountMax", waiting);
     }
-    count(values, "raftQueueCountMax", 1, 10_000_000)
+    values.count("raftQueueCountMax", 1, 10_000_000)
 }
 
 /// `longPollsMax`, or else `pullThreadPoolQueueCapacity` if that is given. The default of the latter
@@ -442,10 +405,10 @@ fn queue_count_max(values: &mut Values) -> usize {
 fn long_polls_max(values: &mut Values) -> usize {
     let older = "pullThreadPoolQueueCapacity";
     if !values.is_given("longPollsMax") && values.is_given(older) {
-        let given = count(values, older, 1, 10_000_000);
+        let given = values.count(older, 1, 10_000_000);
         values.set("longPollsMax", given.to_string());
     }
-    count(values, "longPollsMax", 1, 10_000_000)
+    values.count("longPollsMax", 1, 10_000_000)
 }
 
 /// `raftFeatureLevelMax`; 0 is the newest level there is.
@@ -461,9 +424,7 @@ fn feature_level_max(values: &mut Values) -> u32 {
 /// frame and properties.
 fn segment_bytes(values: &mut Values, body_max: usize) -> Result<u64, ConfigError> {
     let given = values.text("mappedFileSizeCommitLog").to_owned();
-    let bytes = values
-        .number("mappedFileSizeCommitLog", MIB, i64::from(i32::MAX))
-        .unsigned_abs();
+    let bytes = values.unsigned("mappedFileSizeCommitLog", MIB, i64::from(i32::MAX));
     let needed = (body_max as u64 + MIB.unsigned_abs()) * 2;
     if bytes < needed {
         let allowed =
@@ -482,27 +443,22 @@ fn store(values: &mut Values) -> Result<StoreConfig, ConfigError> {
     if let Some((key, path)) = given.filter(|(_, path)| path.contains(','))
         && !commit_log.is_dir()
     {
-        return Err(refused(
-            key,
-            path,
-            "one directory, because the commit log is on one file system; combine the disks with LVM or RAID, or run more broker groups",
-        ));
+        let allowed = "one directory, because the commit log is on one file system; combine the \
+                       disks with LVM or RAID, or run more broker groups";
+        return Err(refused(key, path, allowed));
     }
-    let interval = millis(values, "flushIntervalCommitLog", 1, 60_000);
+    let interval = values.millis("flushIntervalCommitLog", 1, 60_000);
     let flush = match values.text("flushDiskType").to_ascii_uppercase().as_str() {
-        "SYNC_FLUSH" => FlushDisk::Sync,
+        "SYNC_FLUSH" => FlushMode::Sync,
         "ASYNC_FLUSH" => {
             values.warnings.push(format!(
                 "flushDiskType = ASYNC_FLUSH: a send is acknowledged before it is flushed; a power failure on a \
                  majority of the members loses up to {} ms of acknowledged messages",
                 interval.as_millis()
             ));
-            FlushDisk::Async { interval }
+            FlushMode::Async { interval }
         }
-        _ => {
-            let given = values.text("flushDiskType");
-            return Err(refused("flushDiskType", given, "SYNC_FLUSH or ASYNC_FLUSH"));
-        }
+        _ => return Err(values.rejected("flushDiskType", "SYNC_FLUSH or ASYNC_FLUSH")),
     };
     Ok(StoreConfig {
         root,
@@ -516,11 +472,8 @@ fn nameservers(values: &mut Values) -> Result<NameserverConfig, ConfigError> {
     let text = values.text("namesrvAddr").to_owned();
     let addresses: Vec<String> = address::of_list(&text).map(str::to_owned).collect();
     for address in &addresses {
-        let port = address
-            .rsplit_once(':')
-            .filter(|(host, _)| !host.is_empty())
-            .map(|(_, port)| port.parse::<u16>());
-        if !matches!(port, Some(Ok(1..))) {
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        if host.is_empty() || !matches!(port.parse::<u16>(), Ok(1..)) {
             return Err(refused("namesrvAddr", &text, "host:port;host:port"));
         }
     }
@@ -533,7 +486,7 @@ fn nameservers(values: &mut Values) -> Result<NameserverConfig, ConfigError> {
     Ok(NameserverConfig {
         addresses,
         all_addresses: values.flag("fetchNameSrvAddrByDnsLookup"),
-        period: millis(values, "registerNameServerPeriod", 10_000, 60_000),
+        period: values.millis("registerNameServerPeriod", 10_000, 60_000),
         compressed: values.flag("compressedRegister"),
     })
 }
@@ -547,11 +500,7 @@ fn topics(values: &mut Values) -> TopicSettings {
         cluster_topic: values.flag("clusterTopicEnable"),
         broker_topic: values.flag("brokerTopicEnable"),
         trace_topic: trace_topic.filter(|_| values.flag("traceTopicEnable")),
-        new_queue_wait: Duration::from_secs(
-            values
-                .number("newQueueWaitSeconds", 0, 86_400)
-                .unsigned_abs(),
-        ),
+        new_queue_wait: values.seconds("newQueueWaitSeconds", 0, 86_400),
         revive_queues: u32::try_from(values.number("reviveQueueNum", 1, 998)).unwrap_or(8),
         timer_topic: values.flag("timerWheelEnable"),
         auto_create_group: values.flag("autoCreateSubscriptionGroup"),
@@ -573,11 +522,11 @@ fn send(values: &mut Values) -> SendSettings {
     SendSettings {
         expects_lmq: lmq.is_some(),
         // A frame of 16 MiB must hold the body, the header and the properties.
-        body_max: count(values, "maxMessageSize", 1, 15 * MIB),
+        body_max: values.count("maxMessageSize", 1, 15 * MIB),
         permission: i32::try_from(values.number("brokerPermission", 0, 7)).unwrap_or(6),
         accept_from_ms: values.number("startAcceptSendRequestTimeStamp", 0, i64::MAX),
         reject_transactions: values.flag("rejectTransactionMessage"),
-        dedup_bytes_max: count(values, "dedupMemoryMax", 4096, 64 * 1024 * MIB),
+        dedup_bytes_max: values.count("dedupMemoryMax", 4096, 64 * 1024 * MIB),
         region: region(values),
         trace_on: values.flag("traceOn"),
     }
@@ -602,8 +551,8 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
     let request_mode =
         request_mode.ok_or_else(|| refused("defaultMessageRequestMode", mode, "PULL or POP"))?;
     let pop_share = values.number("defaultPopShareQueueNum", -1, i32::MAX.into());
-    let messages_max = count(values, "maxTransferCountOnMessageInMemory", 1, 10_000);
-    let bytes_max = count(values, "maxTransferBytesOnMessageInMemory", 1, 8 * MIB);
+    let messages_max = values.count("maxTransferCountOnMessageInMemory", 1, 10_000);
+    let bytes_max = values.count("maxTransferBytesOnMessageInMemory", 1, 8 * MIB);
     let is_count_given = values.is_given("maxTransferCountOnMessageInMemory");
     let is_size_given = values.is_given("maxTransferBytesOnMessageInMemory");
     let given_or = |is_given, given, larger| if is_given { given } else { larger };
@@ -612,9 +561,7 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
         pop_share: i32::try_from(pop_share).unwrap_or(-1),
         priority: super::PrioritySettings {
             is_ascending: values.flag("priorityOrderAsc"),
-            retries_first_percent: values
-                .number("popFromRetryProbabilityForPriority", 0, 100)
-                .unsigned_abs(),
+            retries_first_percent: values.unsigned("popFromRetryProbabilityForPriority", 0, 100),
             retries_by_queue: values.flag("useSeparateRetryQueue"),
         },
         messages_max,
@@ -624,18 +571,16 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
             given_or(is_count_given, messages_max, PULL_MESSAGES_MAX),
             given_or(is_size_given, bytes_max, PULL_BYTES_MAX),
         ),
-        examine_max: count(values, "maxFilterMessageSize", 20, 20 * 100_000) / 20,
+        examine_max: values.count("maxFilterMessageSize", 20, 20 * 100_000) / 20,
         long_polling: values.flag("longPollingEnable"),
-        short_polling: millis(values, "shortPollingTimeMills", 1, 60_000),
+        short_polling: values.millis("shortPollingTimeMills", 1, 60_000),
         held_max: long_polls_max(values),
         lite_pull: values.flag("litePullMessageEnable"),
         follower_reads: values.flag("slaveReadEnable"),
         reject_pull_consumers: values.flag("rejectPullConsumerEnable"),
         property_filter: values.flag("enablePropertyFilter"),
         filter_retries: values.flag("filterSupportRetry"),
-        recent_percent: values
-            .number("accessMessageInMemoryMaxRatio", 0, 100)
-            .unsigned_abs(),
+        recent_percent: values.unsigned("accessMessageInMemoryMaxRatio", 0, 100),
         remedies: remedies(values)?,
     })
 }
@@ -647,7 +592,7 @@ fn remedies(values: &Values) -> Result<Remedies, ConfigError> {
         "witness" => (true, false),
         "rebalance" => (false, true),
         "none" => (false, false),
-        _ => return Err(refused(key, values.text(key), allowed)),
+        _ => return Err(values.rejected(key, allowed)),
     };
     Ok(Remedies { witness, rebalance })
 }
@@ -665,20 +610,14 @@ fn metrics(values: &mut Values, bind: IpAddr) -> Result<Option<MetricsConfig>, C
             ));
             return Ok(None);
         }
-        _ => {
-            let given = values.text("metricsExporterType");
-            return Err(refused("metricsExporterType", given, "PROM or DISABLE"));
-        }
+        _ => return Err(values.rejected("metricsExporterType", "PROM or DISABLE")),
     }
     let is_given = values.is_given("metricsPromExporterPort");
     let port = u16::try_from(values.number("metricsPromExporterPort", 1, 65_535));
-    let ip = metrics_host(values, bind)?;
-    let address = SocketAddr::new(ip, port.unwrap_or_default());
-    let rocketmq = super::rocketmq_metrics::read(values);
     Ok(Some(MetricsConfig {
-        address,
+        address: SocketAddr::new(metrics_host(values, bind)?, port.unwrap_or_default()),
         is_given,
-        rocketmq,
+        rocketmq: super::rocketmq_metrics::read(values),
     }))
 }
 
@@ -686,13 +625,10 @@ fn metrics(values: &mut Values, bind: IpAddr) -> Result<Option<MetricsConfig>, C
 /// includes that, and works behind NAT too. Metrics that nobody asked for stay on loopback.
 fn metrics_host(values: &mut Values, bind: IpAddr) -> Result<IpAddr, ConfigError> {
     const KEY: &str = "metricsPromExporterHost";
-    let Some(host) = values.optional(KEY).filter(|_| values.is_given(KEY)) else {
+    let Some(host) = values.stated(KEY) else {
         let is_wanted = values.is_given("metricsExporterType");
-        let ip = if is_wanted {
-            bind
-        } else {
-            Ipv4Addr::LOCALHOST.into()
-        };
+        let loopback = Ipv4Addr::LOCALHOST.into();
+        let ip = if is_wanted { bind } else { loopback };
         values.set(KEY, ip.to_string());
         return Ok(ip);
     };
@@ -702,14 +638,6 @@ fn metrics_host(values: &mut Values, bind: IpAddr) -> Result<IpAddr, ConfigError
     address
         .map(|address| address.ip())
         .ok_or_else(|| refused(KEY, host, allowed))
-}
-
-pub(super) fn millis(values: &mut Values, key: &str, min: i64, max: i64) -> Duration {
-    Duration::from_millis(values.number(key, min, max).unsigned_abs())
-}
-
-pub(super) fn count(values: &mut Values, key: &str, min: i64, max: i64) -> usize {
-    usize::try_from(values.number(key, min, max)).unwrap_or(usize::MAX)
 }
 
 /// Cluster and broker names travel in routes that Go clients take apart at `,`, `:` and quotes. Anything else may be in them, as in

@@ -62,18 +62,11 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Options, c
     while let Some(word) = words.next() {
         // A shell splits `key = value` into three words.
         let mut word = word.clone();
-        word.extend(
-            words
-                .next_if(|it| it.starts_with('=') && !word.contains('='))
-                .cloned(),
-        );
-        word.extend(
-            words
-                .next_if(|it| {
-                    !it.contains('=') && word.split_once('=').is_some_and(|it| it.1.is_empty())
-                })
-                .cloned(),
-        );
+        let sign = words.next_if(|it| it.starts_with('=') && !word.contains('='));
+        word.extend(sign.cloned());
+        let lacks_value = word.split_once('=').is_some_and(|it| it.1.is_empty());
+        let value = words.next_if(|it| lacks_value && !it.contains('='));
+        word.extend(value.cloned());
         match word.split_once('=') {
             Some((key, value)) => settings.push((key.to_owned(), value.to_owned())),
             None => ignored.push(word),

@@ -34,10 +34,13 @@ impl Environment {
     /// The environment of this process.
     pub fn of_process() -> Environment {
         let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+        let path = |name| {
+            std::env::var_os(name)
+                .filter(|it| !it.is_empty())
+                .map(PathBuf::from)
+        };
         Environment {
-            home: std::env::var_os("HOME")
-                .filter(|home| !home.is_empty())
-                .map(PathBuf::from),
+            home: path("HOME"),
             // System accounts often have a home that does not exist, such as /nonexistent.
             account_home: std::env::home_dir().filter(|home| home.is_dir()),
             working_dir: std::env::current_dir().ok(),
@@ -47,15 +50,9 @@ impl Environment {
                 .filter(|name| !name.is_empty()),
             address: routed_address(),
             time_zone: crate::base::time::unknown_zone(),
-            rocketmq_home: std::env::var_os("ROCKETMQ_HOME")
-                .filter(|home| !home.is_empty())
-                .map(PathBuf::from),
-            proxy_home: std::env::var_os("RMQ_PROXY_HOME")
-                .filter(|home| !home.is_empty())
-                .map(PathBuf::from),
-            cut_marker: std::env::var_os("RAFTMQ_TRY_CUT")
-                .filter(|path| !path.is_empty())
-                .map(PathBuf::from),
+            rocketmq_home: path("ROCKETMQ_HOME"),
+            proxy_home: path("RMQ_PROXY_HOME"),
+            cut_marker: path("RAFTMQ_TRY_CUT"),
             java_properties: raftmq_tls::java_properties(),
         }
     }
@@ -71,9 +68,5 @@ impl Environment {
 pub(crate) fn routed_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((Ipv4Addr::new(198, 51, 100, 1), 9)).ok()?;
-    socket
-        .local_addr()
-        .ok()
-        .map(|address| address.ip())
-        .filter(|ip| !ip.is_unspecified())
+    Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::checked::{ip_of, millis};
+use super::checked::ip_of;
 use super::values::Values;
 use super::{ConfigError, ListenConfig, refused};
 
@@ -54,13 +54,12 @@ pub(super) fn grpc(
         Some(_) => ip_of(values, "leaderEndpointBindAddress")?,
         None => listen.bind,
     };
-    let invisible_min = values.number("minInvisibleTimeMillsForRecv", 1, 43_200_000);
     Ok(GrpcConfig {
         address: own.map(|port| SocketAddr::new(listen.bind, port)),
         is_given,
         endpoint: endpoint.map(|port| SocketAddr::new(endpoint_ip, port)),
-        invisible_min: Duration::from_millis(invisible_min.unsigned_abs()),
-        renewed_invisible: millis(values, "defaultInvisibleTimeMills", 10_000, 43_200_000),
+        invisible_min: values.millis("minInvisibleTimeMillsForRecv", 1, 43_200_000),
+        renewed_invisible: values.millis("defaultInvisibleTimeMills", 10_000, 43_200_000),
         checks_message_type: values.flag("enableTopicMessageTypeCheck"),
     })
 }

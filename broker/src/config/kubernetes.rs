@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::peers::parse_id;
 use super::values::Values;
-use super::{ConfigError, refused};
+use super::{ConfigError, items, refused};
 
 const KEY: &str = "kubernetesPods";
 
@@ -21,7 +21,7 @@ pub(super) fn pods(values: &Values, self_id: u64) -> Result<BTreeMap<u64, String
 
 fn parse(text: &str) -> Option<BTreeMap<u64, String>> {
     let mut pods = BTreeMap::new();
-    for item in text.split(';').map(str::trim).filter(|it| !it.is_empty()) {
+    for item in items(text, ';') {
         let (id, name) = item.split_once('-')?;
         // The name becomes a part of a URL.
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();

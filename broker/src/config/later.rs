@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use raftmq_proto::units::{Unit, has_suffix};
 
-use super::checked::millis;
+use super::ConfigError;
 use super::values::Values;
-use super::{ConfigError, refused};
 
 /// Maximum number of levels in `messageDelayLevel`; RocketMQ's default has 18.
 const LEVELS_MAX: usize = 128;
@@ -49,25 +48,16 @@ pub struct TransactionSettings {
 }
 
 pub(super) fn delays(values: &mut Values) -> Result<DelayConfig, ConfigError> {
-    let text = values.text("messageDelayLevel");
-    let levels = text
-        .split_whitespace()
-        .map(delay)
-        .collect::<Option<Vec<_>>>();
+    const KEY: &str = "messageDelayLevel";
+    let levels: Option<Vec<_>> = values.text(KEY).split_whitespace().map(delay).collect();
     let levels = levels.filter(|levels| (1..=LEVELS_MAX).contains(&levels.len()));
-    let levels = levels.ok_or_else(|| {
-        refused(
-            "messageDelayLevel",
-            text,
-            "1 to 128 delays with their unit (s, m, h or d), such as 1s 5s 10m 2h; a year at most",
-        )
-    })?;
+    let allowed =
+        "1 to 128 delays with their unit (s, m, h or d), such as 1s 5s 10m 2h; a year at most";
     let longest = i64::try_from(DELAY_MAX.as_secs()).unwrap_or(i64::MAX);
-    let timer_max = values.number("timerMaxDelaySec", 1, longest);
     Ok(DelayConfig {
-        levels,
+        levels: levels.ok_or_else(|| values.rejected(KEY, allowed))?,
         timers: values.flag("timerWheelEnable"),
-        timer_max: Duration::from_secs(timer_max.unsigned_abs()),
+        timer_max: values.seconds("timerMaxDelaySec", 1, longest),
         recall: values.flag("recallMessageEnable"),
     })
 }
@@ -82,8 +72,8 @@ fn delay(text: &str) -> Option<Duration> {
 
 pub(super) fn transactions(values: &mut Values) -> TransactionSettings {
     TransactionSettings {
-        timeout: millis(values, "transactionTimeOut", 0, 24 * 3600 * 1000),
-        check_interval: millis(values, "transactionCheckInterval", 100, 24 * 3600 * 1000),
+        timeout: values.millis("transactionTimeOut", 0, 24 * 3600 * 1000),
+        check_interval: values.millis("transactionCheckInterval", 100, 24 * 3600 * 1000),
         check_max: u32::try_from(values.number("transactionCheckMax", 1, 1_000_000)).unwrap_or(15),
     }
 }

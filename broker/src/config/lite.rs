@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::checked::{count, millis};
 use super::values::Values;
 
 /// Lite topics of a broker group, unless `enableLmqQuota` is set.
@@ -33,12 +32,12 @@ pub(super) fn read(values: &mut Values) -> LiteConfig {
              {TOPICS_MAX} lite topics"
         ));
     }
-    let mut number = |key| values.number(key, 0, i32::MAX.into()).unsigned_abs();
+    let mut number = |key| values.unsigned(key, 0, i32::MAX.into());
     LiteConfig {
         topics_max: if has_quota { number(QUOTA) } else { TOPICS_MAX },
         subscriptions_max: number("maxLiteSubscriptionCount"),
-        active_max: count(values, "liteActiveMax", 1, 10_000_000),
-        sweep_interval: millis(values, "liteTtlCheckInterval", 100, DAY_MS),
-        client_timeout: millis(values, "liteSubscriptionCheckTimeoutMills", 1000, DAY_MS),
+        active_max: values.count("liteActiveMax", 1, 10_000_000),
+        sweep_interval: values.millis("liteTtlCheckInterval", 100, DAY_MS),
+        client_timeout: values.millis("liteSubscriptionCheckTimeoutMills", 1000, DAY_MS),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::peers::{self, PeerAddress};
 use super::values::Values;
-use super::{ConfigError, ListenConfig, refused};
+use super::{ConfigError, ListenConfig, items, refused};
 
 /// The id of this member, and all members. Without `dLegerPeers`, or without `enableDLegerCommitLog`, the member is a group of
 /// its own, so that a plain RocketMQ configuration works.
@@ -16,10 +16,9 @@ pub(super) fn membership(
     check_controller(values, listed.is_some())?;
     check_role(values, listed.is_some())?;
     let Some(list) = listed else {
-        let why = if switched_on {
-            "dLegerPeers is not set"
-        } else {
-            "enableDLegerCommitLog is not true"
+        let why = match switched_on {
+            true => "dLegerPeers is not set",
+            false => "enableDLegerCommitLog is not true",
         };
         let port = listen.port.checked_add(30_000).unwrap_or(listen.port - 3);
         let peer = PeerAddress {
@@ -74,11 +73,7 @@ fn check_role(values: &Values, is_member: bool) -> Result<(), ConfigError> {
             let what = format!(": RaftMQ has no slaves. {steps}");
             Err(ConfigError::about("brokerRole", role, &what))
         }
-        _ => Err(refused(
-            "brokerRole",
-            role,
-            "ASYNC_MASTER, SYNC_MASTER or SLAVE",
-        )),
+        _ => Err(values.rejected("brokerRole", "ASYNC_MASTER, SYNC_MASTER or SLAVE")),
     }
 }
 
@@ -115,11 +110,8 @@ fn migration(values: &Values, replaced: &str, self_id: &str) -> String {
 pub(super) fn own_entry(peers: &[PeerAddress], self_id: u64) -> Result<&PeerAddress, ConfigError> {
     peers.iter().find(|peer| peer.id == self_id).ok_or_else(|| {
         let ids: Vec<String> = peers.iter().map(|peer| format!("n{}", peer.id)).collect();
-        refused(
-            "dLegerSelfId",
-            &format!("n{self_id}"),
-            &format!("an id of dLegerPeers: {}", ids.join(", ")),
-        )
+        let allowed = format!("an id of dLegerPeers: {}", ids.join(", "));
+        refused("dLegerSelfId", &format!("n{self_id}"), &allowed)
     })
 }
 
@@ -129,9 +121,8 @@ pub(super) fn preferred_leaders(
     peers: &[PeerAddress],
 ) -> Result<Vec<u64>, ConfigError> {
     let text = values.text("preferredLeaderId").to_owned();
-    let ids = text.split(';').map(str::trim).filter(|id| !id.is_empty());
     let mut preferred = Vec::new();
-    for id in ids {
+    for id in items(&text, ';') {
         let id = peers::parse_id(id)
             .map_err(|what| ConfigError::about("preferredLeaderId", &text, &format!(": {what}")))?;
         preferred.push(id);

@@ -124,7 +124,7 @@ pub struct NodeConfig {
     /// The nameservers to register with.
     pub nameservers: NameserverConfig,
     /// Which topics and groups exist by themselves, and which may be made by a request.
-    pub topics: TopicConfigs,
+    pub topics: Live<TopicSettings>,
     /// What a send may carry.
     pub send: Live<SendSettings>,
     /// Messages that wait for their time.
@@ -134,9 +134,9 @@ pub struct NodeConfig {
     /// When transactions are checked, and given up.
     pub transactions: Live<TransactionSettings>,
     /// What a pull may take and how long it is held.
-    pub pull: PullConfig,
+    pub pull: Live<PullSettings>,
     /// What a query by key may find.
-    pub query: QueryConfig,
+    pub query: Live<QuerySettings>,
     /// Producers and consumers.
     pub clients: ClientConfig,
     /// Where the log of the process goes.
@@ -193,21 +193,9 @@ pub struct StoreConfig {
     /// `storePathDLedgerCommitLog`, else `storePathCommitLog`, else `commitlog` below the root. One folder.
     pub commit_log: PathBuf,
     /// `flushDiskType`.
-    pub flush: FlushDisk,
+    pub flush: raftmq_store::FlushMode,
     /// `messageIndexEnable`: whether messages can be found by key.
     pub key_index: bool,
-}
-
-/// When a member acknowledges an append.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FlushDisk {
-    /// After its bytes are on the disk.
-    Sync,
-    /// At once; bytes are flushed every `interval` (`flushIntervalCommitLog`).
-    Async {
-        /// Time between two flushes.
-        interval: Duration,
-    },
 }
 
 /// The nameservers, and how to register with them.
@@ -222,13 +210,6 @@ pub struct NameserverConfig {
     /// `compressedRegister`.
     pub compressed: bool,
 }
-
-/// [`TopicSettings`] as they are now.
-pub type TopicConfigs = Live<TopicSettings>;
-/// [`PullSettings`] as they are now.
-pub type PullConfig = Live<PullSettings>;
-/// [`QuerySettings`] as they are now.
-pub type QueryConfig = Live<QuerySettings>;
 
 /// Which topics and groups exist by themselves, and which may be made by a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -405,6 +386,12 @@ impl ConfigError {
 
 fn refused(key: &'static str, value: &str, allowed: &str) -> ConfigError {
     ConfigError::about(key, value, &format!(" is not allowed: {allowed}"))
+}
+
+/// The items of a list, without whitespace around them. Empty ones are left out.
+fn items(list: &str, separator: char) -> impl Iterator<Item = &str> {
+    let items = list.split(separator).map(str::trim);
+    items.filter(|item| !item.is_empty())
 }
 
 /// What a conf with this text says, for tests.

@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use super::{host_port, items};
+
 /// One member of the group as the configuration names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerAddress {
@@ -17,11 +19,7 @@ pub struct PeerAddress {
 
 impl fmt::Display for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "n{}-[{}]:{}", self.id, self.host, self.port)
-        } else {
-            write!(f, "n{}-{}:{}", self.id, self.host, self.port)
-        }
+        write!(f, "n{}-{}", self.id, host_port(&self.host, self.port))
     }
 }
 
@@ -47,17 +45,11 @@ pub fn parse_id(text: &str) -> Result<u64, String> {
 /// a port outside 1..=65535, an empty list.
 pub fn parse(text: &str) -> Result<Vec<PeerAddress>, String> {
     let mut peers: Vec<PeerAddress> = Vec::new();
-    for item in text
-        .split(';')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
-    {
+    for item in items(text, ';') {
         let peer = parse_one(item)?;
         if let Some(other) = peers.iter().find(|other| other.id == peer.id) {
-            return Err(format!(
-                "id n{} occurs twice: '{other}' and '{peer}'",
-                peer.id
-            ));
+            let id = peer.id;
+            return Err(format!("id n{id} occurs twice: '{other}' and '{peer}'"));
         }
         let taken = |other: &&PeerAddress| {
             other.port == peer.port && other.host.eq_ignore_ascii_case(&peer.host)
@@ -80,19 +72,13 @@ fn parse_one(item: &str) -> Result<PeerAddress, String> {
     let (id, address) = item.split_once('-').ok_or_else(shape)?;
     let id = parse_id(id.trim())?;
     let (host, port) = address.rsplit_once(':').ok_or_else(shape)?;
-    let port = match port.trim().parse::<u16>() {
-        Ok(port) if port > 0 => port,
-        _ => {
-            return Err(format!(
-                "port '{port}' in '{item}' is not allowed: 1 to 65535"
-            ));
-        }
+    let Ok(port @ 1..) = port.trim().parse::<u16>() else {
+        return Err(format!(
+            "port '{port}' in '{item}' is not allowed: 1 to 65535"
+        ));
     };
-    Ok(PeerAddress {
-        id,
-        host: parse_host(host.trim()).ok_or_else(shape)?,
-        port,
-    })
+    let host = parse_host(host.trim()).ok_or_else(shape)?;
+    Ok(PeerAddress { id, host, port })
 }
 
 fn parse_host(host: &str) -> Option<String> {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use raftmq_store::retention::RetentionOptions;
 
-use super::checked::{count, millis};
 use super::values::Values;
 
 /// What stays in the commit log, and how often that is checked.
@@ -34,11 +33,11 @@ pub(super) fn retention(values: &mut Values) -> RetentionSettings {
             forcibly_above: ratio(values, "diskSpaceCleanForciblyRatio", 30, 85),
             warning: ratio(values, "diskSpaceWarningLevelRatio", 35, 100),
             may_force: values.flag("cleanFileForciblyEnable"),
-            batch_max: count(values, "deleteFileBatchMax", 1, 1000),
+            batch_max: values.count("deleteFileBatchMax", 1, 1000),
         },
-        period: millis(values, "cleanResourceInterval", 100, 3_600_000),
-        pause: millis(values, "deleteCommitLogFilesInterval", 0, 60_000),
-        lite_expiration_min: millis(values, "minLiteTTl", 0, 30 * 24 * 3_600_000),
+        period: values.millis("cleanResourceInterval", 100, 3_600_000),
+        pause: values.millis("deleteCommitLogFilesInterval", 0, 60_000),
+        lite_expiration_min: values.millis("minLiteTTl", 0, 30 * 24 * 3_600_000),
     }
 }
 
@@ -51,22 +50,20 @@ fn ratio(values: &mut Values, key: &str, min: i32, max: i32) -> f64 {
 /// holds.
 fn delete_when(values: &mut Values) -> Vec<u8> {
     let text = values.text("deleteWhen").to_owned();
+    let given = format!("configuration key deleteWhen = '{text}'");
     let mut hours = Vec::new();
     for part in text.split(';').map(str::trim) {
         match part.parse::<u8>() {
             Ok(hour) if hour < HOURS => hours.push(hour),
             _ if part.is_empty() => {}
-            _ => values.mistake(
-                format!(
-                    "configuration key deleteWhen = '{text}': '{part}' is not an hour from 00 to 23"
-                ),
-                "ignoring it",
-            ),
+            _ => {
+                let what = format!("{given}: '{part}' is not an hour from 00 to 23");
+                values.mistake(what, "ignoring it");
+            }
         }
     }
     if hours.is_empty() {
-        let what = format!("configuration key deleteWhen = '{text}' contains no valid hour");
-        values.mistake(what, "using 04");
+        values.mistake(format!("{given} contains no valid hour"), "using 04");
         hours.push(4);
     }
     let hour = |hour: &u8| format!("{hour:02}");

@@ -1,6 +1,6 @@
 //! The settings of the `rocketmq_*` metrics.
 
-use super::checked::count;
+use super::items;
 use super::values::Values;
 
 /// Labels that the metrics have themselves. Prometheus rejects a scrape that repeats a label.
@@ -52,7 +52,7 @@ pub(super) fn read(values: &mut Values) -> Option<RocketMqMetrics> {
     Some(RocketMqMetrics {
         parts: enabled.map(|(_, part)| part).collect(),
         labels: labels(values),
-        limit: count(values, "metricsOtelCardinalityLimit", 1, 1_000_000),
+        limit: values.count("metricsOtelCardinalityLimit", 1, 1_000_000),
         has_units: values.flag("metricsUnitSuffix"),
     })
 }
@@ -60,7 +60,7 @@ pub(super) fn read(values: &mut Values) -> Option<RocketMqMetrics> {
 fn labels(values: &mut Values) -> Vec<(String, String)> {
     let text = values.text("metricsLabel").to_owned();
     let mut labels: Vec<(String, String)> = Vec::new();
-    for item in text.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+    for item in items(&text, ',') {
         match label(item) {
             Ok(label) => {
                 labels.retain(|(name, _)| *name != label.0);

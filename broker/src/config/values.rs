@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use raftmq_proto::properties_file::{self, Parsed};
 use raftmq_proto::units::{Unit, has_suffix};
@@ -33,10 +34,15 @@ impl std::fmt::Debug for Values {
     }
 }
 
-/// An unknown key may be a misspelt one, or a line of a JSON value that was broken in two.
-fn is_secret(name: &str, value: &str) -> bool {
+/// A value, masked if it is a secret. An unknown key may be a misspelt one, or a line of a JSON
+/// value that was broken in two.
+fn shown<'a>(name: &str, value: &'a str) -> &'a str {
     let is_unknown = || keys::find(name).is_none();
-    !value.is_empty() && (mentions_secret(name) || (mentions_secret(value) && is_unknown()))
+    let is_secret = mentions_secret(name) || (mentions_secret(value) && is_unknown());
+    match is_secret && !value.is_empty() {
+        true => HIDDEN,
+        false => value,
+    }
 }
 
 impl Values {
@@ -142,11 +148,7 @@ impl Values {
             Kind::Text => text.to_owned(),
             Kind::Folder => self.folder(name, properties_file::trim_blanks(value), text),
         };
-        let shown = if is_secret(name, &value) {
-            HIDDEN
-        } else {
-            &value
-        };
+        let shown = shown(name, &value);
         match key.usage {
             Use::Later if value != key.default => self.warnings.push(format!(
                 "configuration key {name} = '{shown}': this version does not support the feature; it has no effect"
@@ -173,18 +175,11 @@ impl Values {
         match unit.parse(text) {
             None | Some(..0) if key.is_strict => Err(refused(name, text, unit.allowed())),
             None => {
-                let default = if key.default.is_empty() {
-                    "computed"
-                } else {
-                    key.default
-                };
-                self.mistake(
-                    format!(
-                        "configuration key {name} = '{text}' is not {}",
-                        unit.allowed()
-                    ),
-                    &format!("using the default: {default}"),
-                );
+                let allowed = unit.allowed();
+                let default = Some(key.default).filter(|it| !it.is_empty());
+                let what = format!("configuration key {name} = '{text}' is not {allowed}");
+                let instead = format!("using the default: {}", default.unwrap_or("computed"));
+                self.mistake(what, &instead);
                 Ok(None)
             }
             Some(number) if has_suffix(text) => {
@@ -249,6 +244,11 @@ impl Values {
         Some(self.text(name)).filter(|text| !text.is_empty())
     }
 
+    /// The same, and absent too when only its default applies.
+    pub(super) fn stated(&self, name: &str) -> Option<&str> {
+        self.optional(name).filter(|_| self.is_given(name))
+    }
+
     /// A flag.
     pub fn flag(&self, name: &str) -> bool {
         properties_file::boolean(self.text(name))
@@ -268,29 +268,43 @@ impl Values {
         value
     }
 
+    /// A [`number`](Self::number) whose `min` is not negative.
+    pub(super) fn unsigned(&mut self, name: &str, min: i64, max: i64) -> u64 {
+        self.number(name, min, max).unsigned_abs()
+    }
+
+    pub(super) fn count(&mut self, name: &str, min: i64, max: i64) -> usize {
+        usize::try_from(self.number(name, min, max)).unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn millis(&mut self, name: &str, min: i64, max: i64) -> Duration {
+        Duration::from_millis(self.unsigned(name, min, max))
+    }
+
+    pub(super) fn seconds(&mut self, name: &str, min: i64, max: i64) -> Duration {
+        Duration::from_secs(self.unsigned(name, min, max))
+    }
+
+    /// The error for a key whose value is not among the `allowed` ones.
+    pub(super) fn rejected(&self, name: &'static str, allowed: &str) -> ConfigError {
+        refused(name, self.text(name), allowed)
+    }
+
     /// Every known key and every unknown key of the file with its effective value, by name.
     /// Secrets are masked.
     pub fn all(&self) -> BTreeMap<&str, &str> {
         let defaults = keys::KEYS.iter().map(|key| (key.name, key.default));
-        defaults
-            .chain(
-                self.given
-                    .iter()
-                    .map(|(name, value)| match is_secret(name, value) {
-                        true => (name.as_str(), HIDDEN),
-                        false => (name.as_str(), value.as_str()),
-                    }),
-            )
-            .collect()
+        let given = self.given.iter();
+        let given = given.map(|(name, value)| (name.as_str(), shown(name, value)));
+        defaults.chain(given).collect()
     }
 
     /// The keys that are read and obeyed, by name.
     pub fn important(&self) -> BTreeMap<&str, &str> {
         let obeyed = |name: &str| keys::find(name).is_some_and(keys::Key::is_obeyed);
-        self.all()
-            .into_iter()
-            .filter(|(name, _)| obeyed(name))
-            .collect()
+        let mut all = self.all();
+        all.retain(|name, _| obeyed(name));
+        all
     }
 }
 

@@ -3,18 +3,14 @@
 mod owner_only;
 
 use raftmq_raft::GroupOptions;
-use raftmq_store::{FlushMode, StateOptions, StoreOptions, budget};
+use raftmq_store::{StateOptions, StoreOptions, budget};
 
-use crate::config::{FlushDisk, GroupConfig, NodeConfig};
+use crate::config::{GroupConfig, NodeConfig};
 pub(crate) use owner_only::prepare_store;
 pub use owner_only::{restrict, restrict_store};
 
 /// How a member opens its store.
 pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
-    let flush = match node.store.flush {
-        FlushDisk::Sync => FlushMode::Sync,
-        FlushDisk::Async { interval } => FlushMode::Async { interval },
-    };
     StoreOptions {
         commit_log_dir: Some(node.store.commit_log.clone()),
         segment_bytes: group.segment_bytes,
@@ -22,7 +18,7 @@ pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
             group.segment_bytes,
             node.retention.get().options.warning,
         ),
-        flush,
+        flush: node.store.flush,
         padded: node.raft.padding_percent > 0,
         state: StateOptions {
             key_index: node.store.key_index,

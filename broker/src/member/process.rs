@@ -39,10 +39,7 @@ pub const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
 
 /// Runs the members that the arguments of a command line name (without the program's name), and ends the process.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ! {
-    let options = match cli::parse(arguments) {
-        Ok(options) => options,
-        Err(error) => error.exit(),
-    };
+    let options = cli::parse(arguments).unwrap_or_else(|error| error.exit());
     exit("mqbroker", &run(&options, None))
 }
 
@@ -103,11 +100,8 @@ fn run(options: &Options, companion: Option<Companion<'_>>) -> anyhow::Result<()
         logging.and_then(|it| it.level.as_deref()),
     );
     if let Some(print) = options.print {
-        for warning in members
-            .iter()
-            .flat_map(|member| &member.config.values.warnings)
-            .chain(&log_warnings)
-        {
+        let warnings = members.iter().flat_map(|it| &it.config.values.warnings);
+        for warning in warnings.chain(&log_warnings) {
             eprintln!("mqbroker: {warning}");
         }
         for member in &members {
@@ -163,12 +157,9 @@ fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
     let read = |text: &[u8]| {
         let mut config = proxy::read(text, options, &environment)?;
         // The shell splits a JSON value that is not quoted, so a word may be a password.
-        let mut keys = options
-            .settings
-            .iter()
-            .map(|(key, _)| key)
-            .chain(&options.ignored);
-        let has_secret = keys.any(|text| raftmq_remoting::mentions_secret(text));
+        let keys = options.settings.iter().map(|(key, _)| key);
+        let mut words = keys.chain(&options.ignored);
+        let has_secret = words.any(|text| raftmq_remoting::mentions_secret(text));
         for word in &options.ignored {
             let word = if has_secret { "******" } else { word };
             config.values.warnings.push(format!(
@@ -358,10 +349,8 @@ async fn run_member(
     let namesrv = config.node.nameservers.addresses.join(";");
     let forward = config.node.shutdown_forward;
     let group = config.group.name.clone();
-    let (name, address) = (
-        config.group.broker_name.clone(),
-        config.node.advertised.get().address(),
-    );
+    let name = config.group.broker_name.clone();
+    let address = config.node.advertised.get().address();
     let is_sole = config.group.peers.len() == 1;
     let is_plain = place.is_alone && !config.values.flag("enableDLegerCommitLog");
     let resolved = Arc::clone(&config.node.resolved_host);
@@ -370,11 +359,8 @@ async fn run_member(
     let explain_delay = async {
         tokio::time::sleep(RESOLVED_WITHIN).await;
         if resolved.lock().is_none() {
-            drop(writeln!(
-                std::io::stderr(),
-                "mqbroker: {}",
-                unresolved(&host)
-            ));
+            let text = unresolved(&host);
+            drop(writeln!(std::io::stderr(), "mqbroker: {text}"));
         }
         std::future::pending::<()>().await;
     };

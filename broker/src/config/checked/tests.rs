@@ -24,7 +24,7 @@ fn stock_dledger_file_reads_without_a_warning() {
     assert_eq!(config.group.name, "RaftNode00");
     assert_eq!(config.group.peers.len(), 3);
     assert_eq!(config.node.raft.bind, "0.0.0.0:40911".parse().unwrap());
-    assert_eq!(config.node.store.flush, FlushDisk::Sync);
+    assert_eq!(config.node.store.flush, FlushMode::Sync);
     assert_eq!(config.node.advertised.get().address(), "127.0.0.1:30911");
     assert_eq!(config.node.advertised.get().ha_address(), "127.0.0.1:30912");
     assert_eq!(config.node.send.get().body_max, 4_194_304);

@@ -79,7 +79,7 @@ fn apply_others(file: &ProxyFile, has_proxy: bool, values: &mut Values) -> Resul
                 // RocketMQ's proxy passes its nameservers to its broker as `-n`.
                 let overrides =
                     has_proxy && key == "namesrvAddr" && !values.is_on_command_line(key);
-                if values.is_given(key) && values.optional(key).is_some() && !overrides {
+                if values.stated(key).is_some() && !overrides {
                     own_applies(key)
                 } else {
                     match key.starts_with("enable") {

@@ -5,9 +5,9 @@ use std::path::Path;
 use super::PATH_KEY;
 use super::file::ProxyFile;
 use super::keys::CLASS_KEYS;
-use crate::config::ConfigError;
 use crate::config::access::{check_classes, parse_credentials};
 use crate::config::values::Values;
+use crate::config::{ConfigError, items};
 
 const AUTHENTICATE: &str = "authenticationEnabled";
 const AUTHORIZE: &str = "authorizationEnabled";
@@ -26,12 +26,8 @@ pub(super) fn apply_access(file: &ProxyFile, values: &mut Values) -> Result<(), 
     }
     check_classes(&classes).map_err(|error| file.error(&error.text))?;
     // Before the switches change, as a list counts only together with its own file's switch.
-    merge_white_list(
-        file,
-        "authenticationWhitelist",
-        &[AUTHENTICATE, AUTHORIZE],
-        values,
-    )?;
+    let either = [AUTHENTICATE, AUTHORIZE];
+    merge_white_list(file, "authenticationWhitelist", &either, values)?;
     merge_white_list(file, "authorizationWhitelist", &[AUTHORIZE], values)?;
     for (key, own) in [
         (AUTHENTICATE, AUTHENTICATE),
@@ -73,13 +69,10 @@ fn merge_white_list(
         }
         return Ok(());
     }
-    let items = |text: &str| -> Vec<String> {
-        let items = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-        items.map(str::to_owned).collect()
-    };
     let is_own_on = switches.iter().any(|switch| values.flag(switch));
-    let mut list = items(if is_own_on { values.text(key) } else { "" });
-    for item in items(file.text(key).unwrap_or_default()) {
+    let own = items(values.text(key), ',').filter(|_| is_own_on);
+    let mut list = Vec::from_iter(own.map(str::to_owned));
+    for item in items(file.text(key).unwrap_or_default(), ',').map(str::to_owned) {
         if list.contains(&item) {
             continue;
         }
@@ -131,14 +124,11 @@ pub(super) fn apply_tls(
     let chain = path("tlsCertPath", "grpcTlsCertPath", "conf/tls/rocketmq.crt");
     let key = path("tlsKeyPath", "grpcTlsKeyPath", "conf/tls/rocketmq.key");
     let exists = [&chain, &key].iter().all(|it| Path::new(it).exists());
+    let password = file.text("tlsKeyPassword");
     let settings = [
         ("tlsCertPath", "grpcTlsCertPath", Some(chain.as_str())),
         ("tlsKeyPath", "grpcTlsKeyPath", Some(key.as_str())),
-        (
-            "tlsKeyPassword",
-            "grpcTlsKeyPassword",
-            file.text("tlsKeyPassword"),
-        ),
+        ("tlsKeyPassword", "grpcTlsKeyPassword", password),
     ];
     if is_test_mode && settings.iter().all(|(key, ..)| file.text(key).is_none()) {
         return Ok(());
@@ -176,10 +166,7 @@ pub(super) fn check_not_left_to_a_proxy(values: &mut Values) -> Result<(), Confi
     let Some(key) = stores.find(|key| values.optional(key).is_some()) else {
         return Ok(());
     };
-    if [AUTHENTICATE, AUTHORIZE, ACL_1]
-        .iter()
-        .any(|it| values.flag(it))
-    {
+    if values.flag(AUTHENTICATE) || values.flag(AUTHORIZE) || values.flag(ACL_1) {
         return Ok(());
     }
     let text = format!(
