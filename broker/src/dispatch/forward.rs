@@ -74,16 +74,14 @@ pub(crate) struct Search {
 /// Finds the leader for requests that only it can answer.
 pub(crate) struct Forwarder {
     group: Group,
-    self_id: u64,
     room: Arc<Semaphore>,
     poll_room: Arc<Semaphore>,
 }
 
 impl Forwarder {
-    pub(crate) fn new(group: Group, self_id: u64, polls_max: usize) -> Forwarder {
+    pub(crate) fn new(group: Group, polls_max: usize) -> Forwarder {
         Forwarder {
             group,
-            self_id,
             room: Arc::new(Semaphore::new(ROOM_KIB)),
             poll_room: Arc::new(Semaphore::new(ROOM_KIB.max(polls_max * POLL_KIB))),
         }
@@ -97,7 +95,7 @@ impl Forwarder {
     /// Whether another member leads and lives, as far as this one can tell.
     pub(crate) fn hears_leader(&self) -> bool {
         let leader = self.group.role().borrow().leader;
-        leader.is_some_and(|leader| leader != self.self_id)
+        leader.is_some_and(|it| it != self.group.self_id())
             && *self.group.quorum_state().borrow() == QuorumState::Led
     }
 
@@ -177,7 +175,7 @@ impl Forwarder {
             if known.serving {
                 return Ok(Found::Here);
             }
-            if known.leader.is_some_and(|leader| leader != self.self_id)
+            if known.leader.is_some_and(|it| it != self.group.self_id())
                 && let Some(answer) = self.ask(pending, search.row, &mut cause).await?
             {
                 return Ok(Found::Answer(answer));
@@ -211,7 +209,7 @@ impl Forwarder {
         let serving = role.wait_for(|role| role.serving || role.state != RoleState::Leader);
         match tokio::time::timeout(ELECTED_WAIT, serving).await {
             Ok(Ok(role)) if role.serving => Ok(Found::Here),
-            _ => Err(not_leader(Some(self.self_id))),
+            _ => Err(not_leader(Some(self.group.self_id()))),
         }
     }
 

@@ -208,7 +208,7 @@ pub(super) fn assemble(
             }),
             stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls), Arc::clone(&pops))),
             diagnosis: Arc::new(diagnosis),
-            forwarder: Forwarder::new(group.clone(), node.self_id, node.pull.get().held_max),
+            forwarder: Forwarder::new(group.clone(), node.pull.get().held_max),
             event_loop: remoting::event_loop(group),
             front: std::sync::OnceLock::new(),
             guard,

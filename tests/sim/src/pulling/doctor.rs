@@ -34,7 +34,7 @@ pub(super) async fn run(site: Site) {
             let outcome = true_diagnosis::check(found, committed);
             ledger.violation = ledger.violation.take().or(outcome.err());
             ledger.count(
-                "diagnosed stalls",
+                "diagnosed-stalls",
                 usize::from(found.id.starts_with("queue_")),
             );
         }
