@@ -1,7 +1,6 @@
 //! Options with which a member starts, and the errors of a start.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,7 +15,8 @@ use raftmq_tls::MemberTls;
 use crate::types::Node;
 
 /// A member of the group, as the configuration names it (one item of `dLegerPeers`).
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("n{id}-{}", self.address())]
 pub struct Peer {
     /// Member id: the number in `n0`, unique in the group for ever.
     pub id: u64,
@@ -40,12 +40,6 @@ impl Peer {
     /// The member as a membership names it.
     pub(crate) fn node(&self) -> (u64, Node) {
         (self.id, Node::new(self.address()))
-    }
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "n{}-{}", self.id, self.address())
     }
 }
 

@@ -6,7 +6,6 @@
 //! segment or of the buffer in which the entry was received. Followers append these bytes
 //! unchanged, so every member's log has exactly the bytes that the leader wrote.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -126,27 +125,13 @@ pub(crate) async fn vote_despite_lease(
 }
 
 /// What the proposer wants in the log: the body of an entry that has no id and no position yet.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("Proposal({command_len} + {} bytes)", body.len())]
 pub(crate) struct Proposal {
     /// Leading bytes of `body` that are an encoded command; the rest is message records.
     pub(crate) command_len: u32,
     pub(crate) body: BytesMut,
-}
-
-impl fmt::Debug for Proposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "Proposal({} + {} bytes)",
-            self.command_len,
-            self.body.len()
-        )
-    }
-}
-
-impl fmt::Display for Proposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 /// What the proposer learns about an entry once it is applied.
@@ -161,13 +146,20 @@ pub(crate) struct EntryApplied {
 }
 
 /// Content of an entry, see the module's introduction.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[display("{self:?}")]
 pub(crate) enum Payload {
+    #[debug("blank")]
     Blank,
+    #[debug("{_0}")]
     Proposal(Proposal),
+    #[debug("membership {_0}")]
     Membership(Membership),
+    #[debug("{:?} at {} ({} bytes)", _0.entry.kind, _0.entry.position, _0.entry.raw.len())]
     Stored(StoredPayload),
     /// A committed entry that was not read, for a follower that may have it already. It is never
     /// sent or stored: the network turns it into a check that the follower has its id.
+    #[debug("unread")]
     Unread,
 }
 
@@ -177,32 +169,6 @@ pub(crate) struct StoredPayload {
     /// Decoded body of a membership entry; `None` for other entries. Decoded when the entry is
     /// received or read, while a malformed one can still be refused.
     pub(crate) membership: Option<Arc<Membership>>,
-}
-
-impl fmt::Debug for Payload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Payload::Blank => f.write_str("blank"),
-            Payload::Unread => f.write_str("unread"),
-            Payload::Proposal(p) => fmt::Debug::fmt(p, f),
-            Payload::Membership(m) => write!(f, "membership {m}"),
-            Payload::Stored(s) => {
-                write!(
-                    f,
-                    "{:?} at {} ({} bytes)",
-                    s.entry.kind,
-                    s.entry.position,
-                    s.entry.raw.len()
-                )
-            }
-        }
-    }
-}
-
-impl fmt::Display for Payload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 impl RaftPayload for Payload {
@@ -231,6 +197,9 @@ impl RaftPayload for Payload {
 }
 
 /// A log entry on its way into or out of the commit log.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("{leader}.{index}: {payload:?}")]
 pub(crate) struct Entry {
     leader: CommittedLeaderId,
     index: u64,
@@ -260,18 +229,6 @@ impl Entry {
                 None
             }
         }
-    }
-}
-
-impl fmt::Debug for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}: {:?}", self.leader, self.index, self.payload)
-    }
-}
-
-impl fmt::Display for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
     }
 }
 

@@ -38,7 +38,10 @@ pub const ENTRY_MAX: u64 = 64 * 1024 * 1024;
 pub(crate) const CRC_AT: usize = 40;
 
 /// Term and index of an entry; ordered by term, then index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, derive_more::Display,
+)]
+#[display("{term}-{index}")]
 pub struct LogId {
     /// Term of the leader that made the entry.
     pub term: u64,
@@ -50,12 +53,6 @@ impl LogId {
     /// The id with this term and index.
     pub const fn new(term: u64, index: u64) -> Self {
         Self { term, index }
-    }
-}
-
-impl std::fmt::Display for LogId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}-{}", self.term, self.index)
     }
 }
 

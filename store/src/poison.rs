@@ -12,7 +12,8 @@ use crate::error::{Error, Result};
 type Listener = Box<dyn FnOnce(&str) + Send>;
 
 /// Shared flag with a reason, set at most once.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Poison({:?})", inner.reason.get())]
 pub struct Poison {
     inner: Arc<Inner>,
 }
@@ -65,14 +66,6 @@ impl Poison {
             }
         }
         error
-    }
-}
-
-impl std::fmt::Debug for Poison {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Poison")
-            .field("reason", &self.inner.reason.get())
-            .finish()
     }
 }
 

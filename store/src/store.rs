@@ -114,7 +114,8 @@ pub enum LastStop {
 
 /// The open store of a member; clones share it. It stays locked until the last clone, and the
 /// last handle of its log and state, is gone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Store({:?})", places.root)]
 pub struct Store {
     /// The commit log.
     pub log: CommitLog,
@@ -296,14 +297,6 @@ impl Store {
     /// [`Error::Io`].
     pub fn want_seed(&self, why: &str) -> Result<()> {
         self.places.want(&*self.disk, why)
-    }
-}
-
-impl std::fmt::Debug for Store {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Store")
-            .field("root", &self.places.root)
-            .finish_non_exhaustive()
     }
 }
 

@@ -22,17 +22,12 @@ pub(crate) struct Caller {
     proof: Option<Arc<Proof>>,
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, derive_more::Debug)]
+#[debug("Proof({user:?})")]
 struct Proof {
     user: String,
     time: String,
     signature: String,
-}
-
-impl std::fmt::Debug for Proof {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Proof({:?})", self.user)
-    }
 }
 
 impl Proof {

@@ -1,7 +1,6 @@
 //! What a request does, and to which resources.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use raftmq_proto::code::request::RAFT_CHECK_ACCESS;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
@@ -40,12 +39,15 @@ pub(crate) enum Action {
     Internal,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum Resource<'a> {
+    #[display("Topic:{_0}")]
     Topic(Cow<'a, str>),
+    #[display("Group:{_0}")]
     Group(Cow<'a, str>),
     Cluster,
     /// Whatever a malformed body may name.
+    #[display("?")]
     Unreadable,
 }
 
@@ -56,17 +58,6 @@ impl Resource<'_> {
             Resource::Group(name) => Resource::Group(name.into_owned().into()),
             Resource::Cluster => Resource::Cluster,
             Resource::Unreadable => Resource::Unreadable,
-        }
-    }
-}
-
-impl fmt::Display for Resource<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Resource::Topic(name) => write!(f, "Topic:{name}"),
-            Resource::Group(name) => write!(f, "Group:{name}"),
-            Resource::Cluster => f.write_str("Cluster"),
-            Resource::Unreadable => f.write_str("?"),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Keys of the archive and the continuous backup.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -28,26 +27,17 @@ const SERVER_KEYS: [&str; 9] = [
 ];
 
 /// A member's bucket, and what it does with it as the leader.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct ArchiveConfig {
     /// The connection keys; `None` without `archiveUrl`.
     pub location: Option<Location>,
     /// The opened `location`, or else the default.
+    #[debug(skip)]
     pub bucket: Bucket,
     /// `archiveCacheBytes`.
     pub cache_bytes: usize,
     /// What may change at run time.
     pub options: Live<Options>,
-}
-
-impl fmt::Debug for ArchiveConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArchiveConfig")
-            .field("location", &self.location)
-            .field("cache_bytes", &self.cache_bytes)
-            .field("options", &self.options)
-            .finish_non_exhaustive()
-    }
 }
 
 fn needs_url(key: &str) -> bool {

@@ -2,12 +2,11 @@
 //!
 //! The id ends at the first `-`, the port starts after the last `:`, so host names may hold both characters.
 
-use std::fmt;
-
 use super::{host_port, items};
 
 /// One member of the group as the configuration names it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("n{id}-{}", host_port(host, *port))]
 pub struct PeerAddress {
     /// The number in the id: 0 for `n0`. The member's broker id as a follower is this plus one.
     pub id: u64,
@@ -15,12 +14,6 @@ pub struct PeerAddress {
     pub host: String,
     /// The Raft port, 1..=65535.
     pub port: u16,
-}
-
-impl fmt::Display for PeerAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "n{}-{}", self.id, host_port(&self.host, self.port))
-    }
 }
 
 /// Reads an id such as `n0`. RocketMQ drops the first character, whatever it is, and so does this.

@@ -13,7 +13,8 @@ use super::keys::{self, Kind, Use};
 use super::{ConfigError, refused};
 
 /// Key → value text. Holds every known key and the unknown ones of the file, as the Java broker shows them.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("{:?}", self.all())]
 pub struct Values {
     given: BTreeMap<String, String>,
     /// Where a key was given: on a line of the file, or in the proxy's file.
@@ -26,12 +27,6 @@ pub struct Values {
     pub warnings: Vec<String>,
     /// The warnings about values that cannot be used as they are, without the part that says what is done instead.
     mistakes: Vec<String>,
-}
-
-impl std::fmt::Debug for Values {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.all().fmt(f)
-    }
 }
 
 /// A value, masked if it is a secret. An unknown key may be a misspelt one, or a line of a JSON

@@ -1,11 +1,10 @@
 //! What a request does, and to what.
 
-use std::fmt;
-
 use crate::Error;
 
 /// A set of actions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}", self.names().join("|"))]
 pub struct Actions(u8);
 
 const NAMES: [(&str, Actions); 7] = [
@@ -72,29 +71,16 @@ impl Actions {
     }
 }
 
-impl fmt::Display for Actions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.names().join("|"))
-    }
-}
-
 /// What a request acts on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum Resource<'a> {
     /// A topic.
+    #[display("Topic:{_0}")]
     Topic(&'a str),
     /// A consumer group.
+    #[display("Group:{_0}")]
     Group(&'a str),
     /// The cluster, which stands for the brokers themselves.
+    #[display("Cluster:{_0}")]
     Cluster(&'a str),
-}
-
-impl fmt::Display for Resource<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Resource::Topic(name) => write!(f, "Topic:{name}"),
-            Resource::Group(name) => write!(f, "Group:{name}"),
-            Resource::Cluster(name) => write!(f, "Cluster:{name}"),
-        }
-    }
 }

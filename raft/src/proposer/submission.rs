@@ -37,7 +37,7 @@ pub struct Step {
 }
 
 /// What can be submitted. A submission is never split over several entries.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub enum Submission {
     /// Messages for one queue.
     Messages(Messages),
@@ -47,25 +47,8 @@ pub enum Submission {
     Ops(Vec<Op>),
     /// As `Ops`, but rejected with [`ProposeError::NotLeader`] in any other term. It may include
     /// steps without records, so that metadata and rows change in one entry.
+    #[from(skip)]
     OpsInTerm(u64, Vec<Op>),
-}
-
-impl From<Messages> for Submission {
-    fn from(messages: Messages) -> Submission {
-        Submission::Messages(messages)
-    }
-}
-
-impl From<Step> for Submission {
-    fn from(step: Step) -> Submission {
-        Submission::Step(step)
-    }
-}
-
-impl From<Vec<Op>> for Submission {
-    fn from(ops: Vec<Op>) -> Submission {
-        Submission::Ops(ops)
-    }
 }
 
 /// Receives the outcome of a submission: called exactly once, whatever happens, on any thread, also

@@ -29,6 +29,8 @@ const FILLING: u64 = 2;
 const FLUSH_EVERY: Duration = Duration::from_millis(500);
 
 /// See the module's description. Used before the log is opened; the caller holds the store's lock.
+#[derive(derive_more::Debug)]
+#[debug("Refill({log:?})")]
 pub struct Refill {
     log: CommitLog,
     /// Path of the file `refill`; `None` if a store's own log is extended.
@@ -157,12 +159,6 @@ impl Refill {
         disk.remove(&path).map_err(Error::io("remove", &path))?;
         let dir = path.parent().unwrap_or_else(|| Path::new("."));
         disk.sync_dir(dir).map_err(Error::io("flush", dir))
-    }
-}
-
-impl std::fmt::Debug for Refill {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Refill").field(&self.log).finish()
     }
 }
 

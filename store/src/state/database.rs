@@ -4,7 +4,6 @@
 //! the process. Threads that nobody joins, such as the scrubber's, can hold the last reference.
 
 use std::mem::ManuallyDrop;
-use std::ops::Deref;
 use std::sync::{Once, PoisonError, RwLock};
 
 use rocksdb::DB;
@@ -20,6 +19,8 @@ extern "C" fn note_exit() {
 }
 
 /// An open database.
+#[derive(derive_more::Deref)]
+#[deref(forward)]
 pub(crate) struct Database(ManuallyDrop<DB>);
 
 impl Database {
@@ -37,14 +38,6 @@ impl Database {
             unsafe { libc::atexit(note_exit) };
         });
         Ok(Database(ManuallyDrop::new(opened?)))
-    }
-}
-
-impl Deref for Database {
-    type Target = DB;
-
-    fn deref(&self) -> &DB {
-        &self.0
     }
 }
 

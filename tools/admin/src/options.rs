@@ -3,7 +3,6 @@
 //! words and layout. Pure.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use raftmq_proto::units::{Unit, has_suffix};
 
@@ -228,14 +227,8 @@ impl Given {
 }
 
 /// Why a command line was refused, in RocketMQ's words.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub struct Refused(String);
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl std::error::Error for Refused {}
 

@@ -1,6 +1,5 @@
 //! The credentials of an S3 client. No error shows a value.
 
-use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -151,6 +150,8 @@ fn of_lines(text: &str) -> io::Result<[String; 3]> {
     Ok(values)
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Keys")]
 struct Keys {
     path: Option<PathBuf>,
     /// With the time of the last attempt to read them.
@@ -165,12 +166,6 @@ impl Keys {
             *read_at = Instant::now();
             path.clone()
         })
-    }
-}
-
-impl fmt::Debug for Keys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Keys")
     }
 }
 

@@ -5,7 +5,6 @@
 //! that, a failure at one server does not stop the others, and the error says what was done.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -20,19 +19,14 @@ const CHECK_WITHIN: Duration = Duration::from_secs(2);
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 
 /// A change that was denied beforehand, or was made only in part.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
+#[display("{text}")]
 pub struct Incomplete {
     text: String,
     /// The first failure of a server; `None` if broker groups were only left out.
     pub cause: Option<Error>,
     /// Whether that is a nameserver's denial, which says nothing about the user at the brokers.
     pub is_denied_by_name_server: bool,
-}
-
-impl fmt::Display for Incomplete {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
 }
 
 impl std::error::Error for Incomplete {}

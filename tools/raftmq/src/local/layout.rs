@@ -10,20 +10,13 @@ use super::options::Options;
 pub(super) const MEMBERS: u32 = 3;
 pub(super) const NAMESRV_PORT: u32 = 9876;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub(super) enum Server {
+    #[display("namesrv")]
     Namesrv,
     /// The process with this member of every broker group.
+    #[display("n{_0}")]
     Broker(u32),
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Server::Namesrv => f.write_str("namesrv"),
-            Server::Broker(member) => write!(f, "n{member}"),
-        }
-    }
 }
 
 pub(super) fn group_name(group: u32) -> String {

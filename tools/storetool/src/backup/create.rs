@@ -26,24 +26,12 @@ use crate::{path, read_conf_with, require_space};
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Why an attempt failed.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub(super) enum Failure {
     /// Another attempt, perhaps with another member, may succeed.
     Source(String),
     /// The backup cannot be written.
     Local(anyhow::Error),
-}
-
-impl From<String> for Failure {
-    fn from(why: String) -> Self {
-        Failure::Source(why)
-    }
-}
-
-impl From<anyhow::Error> for Failure {
-    fn from(error: anyhow::Error) -> Self {
-        Failure::Local(error)
-    }
 }
 
 pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {

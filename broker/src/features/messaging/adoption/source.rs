@@ -27,16 +27,8 @@ const RUNTIME_WITHIN: Duration = Duration::from_secs(40);
 /// For how long one attempt to finish reads timers. Copying waits meanwhile.
 const TIMERS_SLICE: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Deref)]
 pub(super) struct Broker<'a>(Servers<'a>);
-
-impl<'a> std::ops::Deref for Broker<'a> {
-    type Target = Servers<'a>;
-
-    fn deref(&self) -> &Servers<'a> {
-        &self.0
-    }
-}
 
 impl Server for Broker<'_> {
     fn exchange(&self, request: RemotingCommand) -> BoxFuture<'_, Result<RemotingCommand, String>> {

@@ -1,7 +1,6 @@
 //! Size accounting for the leader's offset tables. Pure: the clock is an argument.
 
 use std::collections::HashMap;
-use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use super::pending_offsets::OffsetKey;
@@ -46,7 +45,9 @@ impl OffsetQuota {
 }
 
 /// A map that knows the size of its keys.
+#[derive(derive_more::Deref)]
 pub(super) struct MeteredMap<V> {
+    #[deref]
     entries: HashMap<OffsetKey, V>,
     used: Usage,
 }
@@ -57,14 +58,6 @@ impl<V> Default for MeteredMap<V> {
             entries: HashMap::new(),
             used: Usage::default(),
         }
-    }
-}
-
-impl<V> Deref for MeteredMap<V> {
-    type Target = HashMap<OffsetKey, V>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.entries
     }
 }
 
