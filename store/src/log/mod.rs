@@ -268,8 +268,8 @@ impl CommitLog {
             shared.flusher.close();
         }
         if background && shared.options.prepare_ahead > 0 {
-            let s = shared.clone();
-            let thread = spawn("prepare", Box::new(move || s.preparer.serve(&s)));
+            let (s, opened_at) = (shared.clone(), shared.end());
+            let thread = spawn("prepare", Box::new(move || s.preparer.serve(&s, opened_at)));
             threads.push(thread.map_err(Error::io("start a thread for", &shared.options.dir))?);
         }
         let inner = Inner {

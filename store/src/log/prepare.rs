@@ -154,9 +154,9 @@ impl Preparer {
         self.wake.notify_all();
     }
 
-    /// The work of the helper thread, until [`close`](Self::close).
-    pub(crate) fn serve(&self, shared: &Shared) {
-        let opened_at = shared.end();
+    /// The work of the helper thread, until [`close`](Self::close). `opened_at` is the end of the
+    /// log when it was opened: appends may come before this thread first runs.
+    pub(crate) fn serve(&self, shared: &Shared, opened_at: u64) {
         let mut verified = (Instant::now(), opened_at);
         let mut forgotten = Instant::now();
         let mut pace = Progress::of(shared);
