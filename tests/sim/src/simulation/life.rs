@@ -81,6 +81,9 @@ impl Simulation {
             };
             self.after(delay, due);
         }
+        let member = &mut self.members[id];
+        let log = member.life.as_ref().map(|life| &life.store.log);
+        member.is_empty &= log.is_none_or(|log| log.next_index() == 0);
         match self.plan.takeover {
             true => self.look_at_fork(id)?,
             false => self.look_at_group(id)?,
