@@ -120,6 +120,8 @@ class Ledger:
         self._before_forks: dict[str, frozenset[Message]] = {}
         # Broadcasting readers that have taken a new client ID since a fork.
         self._renamed: set[str] = set()
+        # Readers and topics for which the broker has an offset of 0 that the reader never updates.
+        self._left_at_start: set[tuple[str, str]] = set()
         # How many prefixes the bucket may have.
         self.prefixes_allowed = 0
 
@@ -217,7 +219,13 @@ class Ledger:
         # The broker's record that such a reader has passed the earlier forks may be lost too.
         for reader in self._renamed:
             self.rewind(reader, (it for it in self.beyond_forks() if it in stored))
+        for reader, topic in self._left_at_start:
+            self.rewind(reader, (it for it in stored if it.topic == topic))
         self._before_forks[home] = self._before_forks.get(home, mark.certain) & mark.certain
+
+    def left_at_start(self, reader: str, topic: str) -> None:
+        """A reset has given a reader that commits nothing the offset to which a fork returns it."""
+        self._left_at_start.add((reader, topic))
 
     def renamed(self, reader: str) -> None:
         """A broadcasting reader has a new client ID."""

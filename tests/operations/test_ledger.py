@@ -178,6 +178,16 @@ class Checks(unittest.TestCase):
         self.receive("elsewhere")
         self.assert_found((Kind.REPLAYED, "billing"))
 
+    def test_only_a_fork_returns_a_reader_to_the_offset_of_a_reset(self):
+        self.ledger.left_at_start("billing", TOPIC)
+        self.consume("before")
+        self.ledger.fork(HOME, self.ledger.mark(HOME))
+        self.receive("before")
+        self.assert_found()
+        self.consume("after")
+        self.receive("after")
+        self.assert_found((Kind.REPLAYED, "billing"))
+
     def test_the_earliest_fork_limits_the_replay_for_a_new_client_id(self):
         self.consume("before")
         self.assertEqual(self.ledger.beyond_forks(), [])

@@ -163,6 +163,8 @@ def delete(world: World, topic: str) -> None:
     for consumer in world.consumers.values():
         if consumer.cluster is deleted.cluster:
             consumer.forget(deleted)
+        if consumer.kind == "external" and deleted in consumer.topics:
+            world.ledger.left_at_start(consumer.id, topic)
     is_special = any("dedup.window" in it or it.get("message.type") == "FIFO" for it in settings)
     if done.ok and is_special and topic not in world.linked:
         _send_late(world, deleted)
