@@ -2,6 +2,7 @@
 //!
 //! These contents age, so the members' clocks start at the time at which the store was stopped.
 
+use std::net::TcpListener;
 use std::process::Command;
 use std::time::Duration;
 
@@ -96,6 +97,7 @@ fn a_store_of_format_14_that_has_split_its_archive_keeps_its_identity() -> Resul
         return Ok(());
     };
     let fixture = &FORMAT_14;
+    let _turn = wait_turn()?;
     let (mut cluster, _) = prepare(&earlier::store(14), RAFT_PORTS, RECORDS, options())?;
     let url = use_bucket(&mut cluster)?;
     for member in &mut cluster.members {
@@ -141,6 +143,7 @@ fn a_store_of_format_14_that_has_split_its_archive_keeps_its_identity() -> Resul
 
 fn open_intact(fixture: &Fixture) -> Result<()> {
     let store = earlier::store(fixture.format);
+    let _turn = wait_turn()?;
     let (mut cluster, _) = prepare(&store, RAFT_PORTS, RECORDS, options())?;
     use_bucket(&mut cluster)?;
     launch(&mut cluster, fixture)?;
@@ -209,6 +212,13 @@ fn use_bucket(cluster: &mut Cluster) -> Result<String> {
     let url = format!("file://{}/bucket", cluster.root().display());
     cluster.add_key("archiveUrl", &url)?;
     Ok(url)
+}
+
+/// Both fixtures name the same Raft ports, so their tests take turns, also across processes.
+/// Otherwise one test's members could join another's group while that restarts.
+fn wait_turn() -> Result<TcpListener> {
+    let bind = || Ok(TcpListener::bind(("127.0.0.1", RAFT_PORTS[0] - 1))?);
+    wait_ok("the other tests of these fixtures", WITHIN * 5, STEP, bind)
 }
 
 fn set_clocks(cluster: &Cluster, now_ms: i64) -> Result<()> {
