@@ -217,7 +217,7 @@ impl Prober {
         let link = network.links.link(member, Lane::Health);
         let trouble = self.parts.health.lock().trouble(None, Instant::now());
         let request = pb::SurveyRequest {
-            hello: Some(network.identity.hello(member)),
+            hello: Some(network.survey_hello(member)),
             trouble: trouble.as_ref().map(Trouble::report),
         };
         let address = link.address();

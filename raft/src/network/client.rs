@@ -72,6 +72,14 @@ pub(crate) struct Network {
 }
 
 impl Network {
+    /// A leader whose disk stalls sends no heartbeats, so surveys carry its evidence too.
+    pub(crate) fn survey_hello(&self, member: u64) -> pb::Hello {
+        pb::Hello {
+            witnessed: self.witness.of(member),
+            ..self.identity.hello(member)
+        }
+    }
+
     /// Asks a member about itself; `None` when it does not answer in time.
     pub(crate) async fn survey(&self, member: u64) -> Option<pb::SurveyReply> {
         let link = self.links.link(member, Lane::Control);
@@ -132,7 +140,7 @@ impl Network {
 
     async fn ask(&self, link: &Link) -> Result<pb::SurveyReply, String> {
         let request = pb::SurveyRequest {
-            hello: Some(self.identity.hello(link.member())),
+            hello: Some(self.survey_hello(link.member())),
             trouble: None,
         };
         let address = link.address();

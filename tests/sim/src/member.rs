@@ -50,8 +50,6 @@ pub struct Member {
     pub suspect: bool,
     /// A first voter that has received no entry yet. After a restart, it takes itself for wiped.
     pub is_empty: bool,
-    /// The time at which the last operation of a slow or hung disk ends.
-    pub disk_slow_until: Nanos,
     /// The end of its flushed log when its last process ended.
     pub flushed_end: u64,
     /// Its store was replaced by an older copy at some time.
@@ -126,7 +124,6 @@ impl Member {
             recovering: id < MEMBERS,
             suspect: false,
             is_empty: id < MEMBERS,
-            disk_slow_until: 0,
             flushed_end: 0,
             restored: false,
             needs_operator: false,
@@ -331,10 +328,6 @@ impl Member {
                 .sync_dir(&self.folder)
                 .expect("a disk without faults");
         }
-    }
-
-    pub fn note_slow_disk(&mut self, duration: Nanos) {
-        self.disk_slow_until = self.disk_slow_until.max(os::now() + duration);
     }
 
     /// Whether it has a reason not to vote.

@@ -202,9 +202,7 @@ impl Simulation {
         let id = self.leader().filter(|leader| *leader != victim)?;
         let leader = &self.members[id];
         let life = leader.life.as_ref()?;
-        // A leader whose disk stalls withholds its heartbeats, and with them its evidence.
-        let is_stalled = leader.paused || os::now() < leader.disk_slow_until;
-        let is_healthy = !is_stalled && !life.failing && !life.stopping;
+        let is_healthy = !leader.paused && !life.failing && !life.stopping;
         let term = |member: &Member| Some(member.group()?.role().borrow().term);
         let progress = leader.group()?.progress();
         let matched = progress.iter().find(|it| it.id == victim as u64)?.matched?;
@@ -217,7 +215,6 @@ impl Simulation {
         self.count("hung-disks");
         let hang = self.random.range(2 * SECOND, 8 * SECOND);
         self.network.set_disk(id, DiskLatency(hang, hang + MS));
-        self.members[id].note_slow_disk(hang / 2 + hang + MS);
         self.after(hang / 2, Due::Mend(Mend::Disk(id)));
     }
 

@@ -132,7 +132,6 @@ impl Simulation {
             Kind::SlowDisk => {
                 let slow = self.random.range(20 * MS, 1500 * MS);
                 self.network.set_disk(id, DiskLatency(slow / 4, slow));
-                self.members[id].note_slow_disk(until + slow);
                 self.after(until, Due::Mend(Mend::Disk(id)));
             }
             Kind::Pause if is_up && !self.members[id].paused => {
