@@ -9,6 +9,7 @@ use raftmq_client::{
     ConsumeFrom, ConsumeStatus, MessageExt, PushConsumer, PushConsumerOptions, Subscription,
 };
 use raftmq_tests::calls;
+use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::Cluster;
 use raftmq_tests::figures::say;
 use raftmq_tests::history::{FoundKey, History, Key, found_key};
@@ -28,7 +29,10 @@ type Place = (i32, i64);
 #[derive(Debug, Default)]
 struct Got {
     keys: HashMap<Place, FoundKey>,
-    repeated: usize,
+    /// When the members had divided the queues. Until then, a queue may change its reader.
+    divided_ms: Option<i64>,
+    /// Messages that were stored after that time, and were delivered again.
+    replayed: Vec<Place>,
 }
 
 /// Two members of the group, which began with the first message.
@@ -63,6 +67,18 @@ impl Consumers {
             let start = PushConsumer::start(&nameservers, options, listener);
             members.push(runtime.block_on(start).context("start a push consumer")?);
         }
+        wait_ok("the consumers to divide the queues", WITHIN, STEP, || {
+            let (first, second) = (members[0].assigned(), members[1].assigned());
+            let is_shared = first.iter().any(|queue| second.contains(queue));
+            let read = first.iter().chain(&second).filter(|it| it.topic == TOPIC);
+            let is_complete = read.count() == QUEUES as usize;
+            let is_divided = is_complete && !is_shared && !first.is_empty() && !second.is_empty();
+            ensure!(is_divided, "they read {first:?} and {second:?}");
+            Ok(())
+        })?;
+        let mut so_far = got.lock().unwrap_or_else(PoisonError::into_inner);
+        so_far.divided_ms = Some(wall_ms());
+        drop(so_far);
         Ok(Consumers {
             runtime,
             members,
@@ -105,10 +121,14 @@ impl Consumers {
                 "the push group was given {found:?} at (queue, offset) {place:?}, where {key} was acknowledged"
             );
         }
+        ensure!(
+            got.replayed.is_empty(),
+            "the push group was given these messages again, as (queue, offset): {:?}",
+            got.replayed
+        );
         say(format!(
-            "a push group consumed {} messages meanwhile, {} more than once",
-            got.keys.len(),
-            got.repeated
+            "a push group consumed {} messages meanwhile, and none was replayed",
+            got.keys.len()
         ));
         // A consumer that ends does not wait until its offsets are saved.
         wait_ok("the push group's offsets", WITHIN, STEP, || {
@@ -129,8 +149,11 @@ fn take(got: &Mutex<Got>, messages: &[MessageExt]) {
     for message in messages {
         let key = found_key(message.keys().unwrap_or_default());
         let place = (message.queue_id, message.queue_offset);
-        if got.keys.insert(place, key).is_some() {
-            got.repeated += 1;
+        let has_one_reader = got
+            .divided_ms
+            .is_some_and(|at| message.store_timestamp > at);
+        if got.keys.insert(place, key).is_some() && has_one_reader {
+            got.replayed.push(place);
         }
     }
 }
