@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
+use raftmq_tests::fault::Hang;
 use raftmq_tests::segments::{flip, last_entry, require_identical, scribble};
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -18,7 +19,11 @@ const STEP: Duration = Duration::from_millis(50);
 
 /// A running group, its leader and its followers.
 fn start() -> Result<(Cluster, usize, [usize; 2])> {
-    let mut cluster = Cluster::start(Options::default())?;
+    start_with(Options::default())
+}
+
+fn start_with(options: Options) -> Result<(Cluster, usize, [usize; 2])> {
+    let mut cluster = Cluster::start(options)?;
     cluster.create_topic(TOPIC, 1)?;
     cluster.wait_all_vote()?;
     let leader = cluster.wait_leader()?;
@@ -185,5 +190,30 @@ fn a_witness_that_was_silent_at_the_start_counts_later() -> Result<()> {
     cluster.wait_all_vote()?;
     require_stored(&cluster, old, offset, b"after the snapshot")?;
     cluster.require_running()?;
+    cluster.passed()
+}
+
+/// Such a leader sends no heartbeats, but it asks the other members whether their sends work.
+#[test]
+fn a_witness_whose_disk_hangs_counts() -> Result<()> {
+    let (mut cluster, leader, [old, other]) = start_with(Options {
+        faulty: true,
+        ..Options::default()
+    })?;
+    let copy = snapshot(&mut cluster, old)?;
+    cluster.kill(other)?;
+    let offset = store(&cluster, leader, b"after the snapshot")?;
+    cluster.library()?.set_hang(leader, Hang::Writes)?;
+    ensure!(send(&cluster, leader, b"blocks the leader").is_err());
+    cluster.signal(leader, libc::SIGSTOP)?;
+    restore(&mut cluster, old, &copy)?;
+    cluster.start_member(old)?;
+    require_no_quorum(&cluster, old)?;
+    cluster.signal(leader, libc::SIGCONT)?;
+    cluster.wait_said(old, "its store is an older copy")?;
+    cluster.library()?.set_hang(leader, Hang::Nothing)?;
+    cluster.start_member(other)?;
+    cluster.wait_all_vote()?;
+    require_stored(&cluster, old, offset, b"after the snapshot")?;
     cluster.passed()
 }
