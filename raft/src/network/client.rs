@@ -72,10 +72,12 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// A leader whose disk stalls sends no heartbeats, so surveys carry its evidence too.
+    /// A leader whose disk stalls sends no heartbeats, so its surveys carry its evidence too. Other
+    /// members add none: a standby may be asking a group that was installed again.
     pub(crate) fn survey_hello(&self, member: u64) -> pb::Hello {
+        let leads = self.raft.get().is_some_and(Raft::is_leader);
         pb::Hello {
-            witnessed: self.witness.of(member),
+            witnessed: self.witness.of(member).filter(|_| leads),
             ..self.identity.hello(member)
         }
     }
