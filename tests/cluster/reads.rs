@@ -352,3 +352,32 @@ fn a_follower_that_lags_sends_nobody_back() -> Result<()> {
     cluster.wait_serving()?;
     cluster.passed()
 }
+
+/// A topic's deletion opens a reset too, and its old offset would skip the new topic's messages.
+#[test]
+fn a_follower_serves_no_pull_that_a_reset_has_overtaken() -> Result<()> {
+    let (mut cluster, leader) = begin(Options::default().with("slaveReadEnable", "true"))?;
+    let follower = (leader + 1) % 3;
+    let mut held = open(&cluster, follower)?;
+    let hold = Duration::from_secs(20);
+    held.write(&calls::pull_request(GROUP, TOPIC, 0, MESSAGES, hold))?;
+    cluster.admin(&["resetOffsetByTime", "-g", GROUP, "-t", TOPIC, "-s", "0"])?;
+    let send = calls::send_request(TOPIC, 0, "", b"wakes the pull");
+    calls::send(&mut open(&cluster, leader)?, &send)?;
+    let woken = calls::pulled(held.read(hold)?)?;
+    ensure!(!woken.forwarded && woken.body.is_empty(), "{woken:?}");
+
+    cluster.kill(leader)?;
+    cluster.kill((leader + 2) % 3)?;
+    wait_ok("a rejection", hold, Duration::from_millis(100), || {
+        let outcome = pull(&mut open(&cluster, follower)?, MESSAGES);
+        let rejection = outcome.err().context("the pull was served")?.to_string();
+        ensure!(rejection.contains("after a reset"), "{rejection}");
+        Ok(())
+    })?;
+    cluster.start_member(leader)?;
+    let leader = cluster.wait_leader()?;
+    let moved = pull(&mut open(&cluster, leader)?, MESSAGES)?;
+    ensure!((moved.code, moved.next) == (response::PULL_OFFSET_MOVED, 0));
+    cluster.passed()
+}

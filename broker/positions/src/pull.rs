@@ -107,6 +107,8 @@ pub enum Verdict {
     Retry(&'static str),
 }
 
+const RESET_NEEDS_LEADER: &str =
+    "after a reset or the topic's deletion, only the leader can check this offset; try again";
 const NO_HEARTBEAT: &str = "after a takeover or a restore, a broadcasting consumer is served once \
     its heartbeat has arrived; try again";
 const NO_LEADER: &str =
@@ -141,6 +143,7 @@ pub fn pull(it: &Pull) -> Verdict {
         (Some((offset, reason)), ..) if it.member == Member::Leader => {
             Verdict::Move(offset, reason)
         }
+        (Some(_), ..) => Verdict::Retry(RESET_NEEDS_LEADER),
         // Forks.
         _ if is_consumer && it.origin != Origin::Here && it.member == Member::Follower => {
             Verdict::AskLeader

@@ -93,7 +93,7 @@ proptest! {
         if !matches!(verdict, Verdict::Serve | Verdict::ServeUntil(_)) {
             return Ok(());
         }
-        prop_assert!(it.reset.is_none() || it.member == Member::Alone);
+        prop_assert!(it.reset.is_none());
         prop_assert!(limit_in_doubt(&it).is_none_or(|limit| it.offset <= limit));
         if let Some(queue) = it.queue {
             prop_assert!(it.offset >= queue.min && (it.offset <= queue.max || it.member != Member::Leader));

@@ -80,8 +80,8 @@ impl Offsets {
             Member::Leader if !self.resets.is_empty() => {
                 self.pulled_during_reset(pull.key(), pull.header.queue_offset, Some(pull.pending))
             }
-            Member::Follower => self.replicated_reset(&pull.key()),
-            Member::Leader | Member::Alone => None,
+            Member::Follower | Member::Alone => self.replicated_reset(&pull.key()),
+            Member::Leader => None,
         };
         match reset {
             Some(_) => raftmq_positions::pull(&Pull {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raftmq_positions::Verdict;
 use raftmq_proto::code::response;
 use raftmq_proto::message::pull_sys_flag;
 use raftmq_raft::QuorumState;
@@ -144,7 +145,13 @@ impl PullProcessor {
             pull.pending.refuse(refusal);
             return None;
         }
-        let verdict = self.offsets.readmit_pull(pull.position(false));
+        let verdict = self.offsets.readmit_pull(pull.position(true));
+        // A follower cannot forward a pull that it has held, but it forwards the next one.
+        if verdict == Verdict::AskLeader {
+            let again = pull_again(pull.header.queue_offset, "the offset has been reset");
+            pull.pending.answer(again);
+            return None;
+        }
         let mut pull = self.unless_redirected(pull, verdict)?;
         self.renew_filter(&mut pull);
         Some(pull)
