@@ -16,6 +16,7 @@ from ..registry import JAVA, Context, plain_case
 from .move import storetool
 
 VERSIONS = ("4.5.2", "4.8.0", "4.9.7", "5.5.0")
+GET_BROKER_RUNTIME_INFO = 28
 SOON = ("-w", "0", "--timeoutSeconds", "90")
 
 
@@ -51,6 +52,17 @@ def lose_tail(history: History) -> None:
 
     wait_until(is_noticed, 60, "the loss to be reported", 0.5)
     site.adopt("--to", "shadow", "--recopy", *SOON)
+
+    def has_statistics() -> bool:
+        """RocketMQ 4 rejects the request until its first sample, a second after its start."""
+        try:
+            for broker in history.addresses():
+                remoting.exchange(broker, GET_BROKER_RUNTIME_INFO, {}, b"", 30)
+        except remoting.RemoteError:
+            return False
+        return True
+
+    wait_until(has_statistics, 30, "the restarted broker's statistics")
 
 
 def check_doctor(text: str) -> None:
