@@ -20,7 +20,7 @@ from .admission import Admission
 from .clusters import SOON, Cluster, OurCluster, StockCluster
 from .java import all_versions
 from .paths import PROJECT, binaries, missing_tools
-from .process import Failure, Skip, check, run
+from .process import Failure, Skip, check, ports_of_a_case, run
 from .registry import Case, Context, cases
 
 LONG_SCALE = 20
@@ -180,7 +180,8 @@ class Run:
                     shutil.rmtree(segments, ignore_errors=True)
                     segments.with_name("reserve").unlink(missing_ok=True)
 
-        self.judge(case.name, action)
+        with ports_of_a_case():
+            self.judge(case.name, action)
 
     def start_cluster(self) -> None:
         """Starts the shared cluster before the first case that uses it; its time is not that case's."""

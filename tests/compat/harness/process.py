@@ -7,12 +7,15 @@ import socket
 import subprocess
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 
 # Other suites, which may run at the same time, listen on higher ports.
 PORT_BLOCKS = range(10000, 19500, 100)
-_reservations: list[contextlib.ExitStack] = []
+_reservations: dict[threading.Thread, list[contextlib.ExitStack]] = {}
+# The reservations of cases that have ended, oldest first.
+_reusable: deque[contextlib.ExitStack] = deque()
 
 
 class Failure(Exception):
@@ -189,16 +192,33 @@ def run(command: list, seconds: float = 120, env: dict | None = None, cwd: Path 
 
 
 def free_port_base(offsets: range) -> int:
-    """A base such that base + every offset can be bound now, reserved until the harness exits."""
+    """A base such that base + every offset can be bound now, reserved until its case ends."""
     for base in range(PORT_BLOCKS.start, PORT_BLOCKS.stop - offsets[-1], PORT_BLOCKS.step):
         with contextlib.suppress(OSError), contextlib.ExitStack() as held:
             # An abstract socket locks a block across threads, runs and users, and leaves no file.
             for block in range(base, base + offsets.stop, PORT_BLOCKS.step):
                 held.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0raftmq-compat-{block}")
             if all(_can_bind(base + offset) for offset in offsets):
-                _reservations.append(held.pop_all())
+                _reservations.setdefault(threading.current_thread(), []).append(held.pop_all())
                 return base
-    raise Failure(f"no free block of {len(offsets)} ports in {PORT_BLOCKS}")
+    # Ports are reused as late as possible, because a former case's client may still call them.
+    try:
+        _reusable.popleft().close()
+    except IndexError:
+        raise Failure(f"no free block of {len(offsets)} ports in {PORT_BLOCKS}") from None
+    return free_port_base(offsets)
+
+
+@contextlib.contextmanager
+def ports_of_a_case() -> Iterator[None]:
+    """The ports that this thread reserves meanwhile can be reused afterwards."""
+    reserved = _reservations.setdefault(threading.current_thread(), [])
+    earlier = len(reserved)
+    try:
+        yield
+    finally:
+        _reusable.extend(reserved[earlier:])
+        del reserved[earlier:]
 
 
 def _can_bind(port: int) -> bool:
