@@ -174,28 +174,8 @@ fn an_older_copy_is_reported_and_catches_up() -> Result<()> {
     cluster.passed()
 }
 
-#[test]
-fn a_witness_that_was_silent_at_the_start_counts_later() -> Result<()> {
-    let (mut cluster, leader, [old, other]) = start()?;
-    let copy = snapshot(&mut cluster, old)?;
-    cluster.kill(other)?;
-    let offset = store(&cluster, leader, b"after the snapshot")?;
-    cluster.signal(leader, libc::SIGSTOP)?;
-    restore(&mut cluster, old, &copy)?;
-    cluster.start_member(old)?;
-    require_no_quorum(&cluster, old)?;
-    cluster.signal(leader, libc::SIGCONT)?;
-    cluster.wait_said(old, "its store is an older copy")?;
-    cluster.start_member(other)?;
-    cluster.wait_all_vote()?;
-    require_stored(&cluster, old, offset, b"after the snapshot")?;
-    cluster.require_running()?;
-    cluster.passed()
-}
-
-/// Such a leader sends no heartbeats, but it asks the other members whether their sends work.
-#[test]
-fn a_witness_whose_disk_hangs_counts() -> Result<()> {
+/// The leader is paused while the older copy starts, and has `hang` on its disk until it has told.
+fn late_witness(hang: Hang) -> Result<()> {
     let (mut cluster, leader, [old, other]) = start_with(Options {
         faulty: true,
         ..Options::default()
@@ -203,8 +183,10 @@ fn a_witness_whose_disk_hangs_counts() -> Result<()> {
     let copy = snapshot(&mut cluster, old)?;
     cluster.kill(other)?;
     let offset = store(&cluster, leader, b"after the snapshot")?;
-    cluster.library()?.set_hang(leader, Hang::Writes)?;
-    ensure!(send(&cluster, leader, b"blocks the leader").is_err());
+    cluster.library()?.set_hang(leader, hang)?;
+    if hang != Hang::Nothing {
+        ensure!(send(&cluster, leader, b"blocks the leader").is_err());
+    }
     cluster.signal(leader, libc::SIGSTOP)?;
     restore(&mut cluster, old, &copy)?;
     cluster.start_member(old)?;
@@ -215,5 +197,17 @@ fn a_witness_whose_disk_hangs_counts() -> Result<()> {
     cluster.start_member(other)?;
     cluster.wait_all_vote()?;
     require_stored(&cluster, old, offset, b"after the snapshot")?;
+    cluster.require_running()?;
     cluster.passed()
+}
+
+#[test]
+fn a_witness_that_was_silent_at_the_start_counts_later() -> Result<()> {
+    late_witness(Hang::Nothing)
+}
+
+/// Such a leader sends no heartbeats, but it asks the other members whether their sends work.
+#[test]
+fn a_witness_whose_disk_hangs_counts() -> Result<()> {
+    late_witness(Hang::Writes)
 }
