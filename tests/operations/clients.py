@@ -429,6 +429,15 @@ class Inspector:
             address, remoting.TOPIC_CONFIG, topic=topic
         )
 
+    def consumer_groups(self, address: str, topic: str) -> set[str]:
+        """The consumer groups that a broker group knows to consume the topic."""
+        query = json.dumps({"topics": [topic]}).encode()
+        status = self.connections.call(address, remoting.SCALING_STATUS, query)
+        if not status or status.code != remoting.SUCCESS:
+            return set()
+        found = json.loads(status.body)["topics"].get(topic, {})
+        return {*found.get("consumers", ()), *found.get("inferred", ())}
+
     def read(self, topic: Topic, tail: int | None = None) -> Iterator[tuple[str, Record]]:
         """The home and record of each message, or of the last `tail` ones of each queue."""
         for queue in topic.route(remoting.READABLE):

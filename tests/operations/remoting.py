@@ -9,7 +9,7 @@ from typing import Any
 from tests.compat.harness import remoting
 
 SEND, PULL, QUERY_OFFSET, COMMIT_OFFSET, MAX_OFFSET, HEARTBEAT = 10, 11, 14, 15, 30, 34
-END_TRANSACTION, RESET_CLIENT_OFFSET, TOPIC_CONFIG = 37, 220, 351
+END_TRANSACTION, RESET_CLIENT_OFFSET, TOPIC_CONFIG, SCALING_STATUS = 37, 220, 351, 41_026
 SUCCESS, TOPIC_NOT_EXIST, QUERY_NOT_FOUND = 0, 17, 22
 # Found, not found, retry immediately and offset moved: each names the next offset.
 PULLED = (SUCCESS, 19, 20, 21)

@@ -4,6 +4,7 @@ import os
 import re
 import sys
 from dataclasses import dataclass, field
+from functools import partial
 
 from .. import remoting
 from ..ledger import Excuse, Kind, Message
@@ -182,10 +183,27 @@ def _segments(member: Member) -> int:
     return sum(it.name.isdigit() for it in (member.store / "commitlog").glob("*"))
 
 
+def _await_consumers(world: World, group: BrokerGroup) -> None:
+    """Gives a broker group time to learn from the others who consumes a topic that is new to it.
+
+    A real retention lasts far longer than that takes. If it learns nothing, the ledger shows it.
+    """
+    expected = [
+        (consumer.name, topic.name)
+        for consumer in world.consumers.values()
+        for topic in consumer.topics
+        if topic.cluster is group.cluster and group.name in topic.homes
+        if consumer.subscription(topic).tracked and not consumer.online
+    ]
+    known = partial(world.inspector.consumer_groups, group.leader().address)
+    until(lambda: all(name in known(topic) for name, topic in expected), min(10, world.patience))
+
+
 @procedure(Role.FINAL, group=broker_groups)
 def trim(world: World, group: str) -> None:
     """The local retention passes: all that the log has is deleted, unless something needs it."""
     trimmed = world.group(group)
+    _await_consumers(world, trimmed)
     roll(world, group)
     world.state(Retention).trimmed = True
     expire(world)
