@@ -337,7 +337,7 @@ def nameservers(servers: Servers) -> None:
     for name in MEMBERS:
         servers.running[name].kill()
     dns.records[NAMESRV], dns.is_failing = ips[2:4], False
-    peers = f"n0-{LOCAL}:{servers.ports.peer['n0']}"
+    peers = f"n0-{LOCAL}:{servers.ports.base + 62}"
     alone = {"enableDLegerCommitLog": "true", "dLegerPeers": peers, "dLegerSelfId": "n0"}
     servers.broker("rival", servers.ports.base + 61, {**lookup, **alone})
     servers.wait_logged("rival", rf"another commit log.*updateKvConfig.*nameserver=\W?{fourth}")
