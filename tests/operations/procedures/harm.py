@@ -92,7 +92,12 @@ def _has_outage(world: World) -> bool:
 def _problems(world: World, cluster: Cluster) -> dict[tuple[str, str], dict[str, Any]]:
     """By identifier and broker group, whose name may change."""
     found = {}
+    # A link notices the deletion of its topic some steps later, and is right to report it.
+    deleted = (it for link in world.links.values() for it in link.topics if not it.exists)
+    expected = {f"the source has no topic {it.name}" for it in deleted}
     for problem in world.admin(cluster, "doctor", "--json").json() or []:
+        if problem["id"] == "link_fails" and problem["values"]["cause"] in expected:
+            continue
         group = problem["values"].get("group", "")
         if problem["id"] not in _UNRELATED and not (group and group == cluster.staging):
             current = cluster.groups.get(group)
