@@ -284,7 +284,7 @@ _LITE: Entries = {
 
 _STATUS: Entries = {
     "Runtime statistics": [
-        Rule(r"status\.\w+\[(raft|store|retention|pending)[A-Z]\w+\]", rocketmq=ABSENT),
+        Rule(r"status\.\w+\[(raft|store|retention|pending|event)[A-Z]\w+\]", rocketmq=ABSENT),
         Rule(r"status\.\w+\[(pullsHeld|brokerVersion|remainHowManyDataToCommit)\]", ABSENT),
         Rule(r"status\..*\bgetTransferedTps\]?", rocketmq=ABSENT),
         Rule(r"status\.\w+\[brokerVersionDesc\]", raftmq="V5_3_3"),
