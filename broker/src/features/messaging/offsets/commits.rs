@@ -9,9 +9,10 @@ use raftmq_positions::{Arrival, Effect, Origin, Sender};
 use raftmq_proto::code::response;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
+use tokio::time::timeout;
 
-use super::Offsets;
 use super::pending_offsets::OffsetKey;
+use super::{Offsets, SAVED_WITHIN};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 
 /// The client ID under which a request's connection consumes in its group; empty if it has sent no
@@ -129,14 +130,21 @@ impl Offsets {
     /// Takes a commit. A client that waits gets its response once the broker group has applied the
     /// offset, or a larger one.
     pub(crate) async fn update_for_sure(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        match self.update(request)? {
-            (key, offset, Effect::Reset) => self.send_to(vec![(key, offset)]).await?,
+        let (key, offset, mut effect) = self.update(request)?;
+        if effect == Effect::Ignore && sender_of(request) != Sender::Foreign {
+            // A consumer that has followed a reset may commit while the reset's end is in flight.
+            // The second attempt never moves the group back, so it cannot undo a skip.
+            drop(timeout(SAVED_WITHIN, self.resets.writing.lock()).await);
+            self.check(&header(request)?)?;
+            effect = self.commit(&key, offset, Sender::Consumer)?;
+        }
+        match effect {
+            Effect::Reset => self.send_to(vec![(key, offset)]).await?,
             // A reset that has begun since drops the pending offset.
-            (key, offset, effect)
-                if request.is_oneway()
-                    || effect == Effect::Ignore
-                    || self.reset_stage(&key).overrules(offset) => {}
-            (key, offset, _) => self
+            _ if request.is_oneway()
+                || effect == Effect::Ignore
+                || self.reset_stage(&key).overrules(offset) => {}
+            _ => self
                 .applied(&key, offset)
                 .await
                 .map_err(Refusal::after_proposal)?,

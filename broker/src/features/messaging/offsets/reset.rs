@@ -600,7 +600,7 @@ mod tests {
         };
         let reset =
             RemotingCommand::request(request::INVOKE_BROKER_TO_RESET_OFFSET).with_header(&reset);
-        assert_eq!(member.ask(reset).await.code, response::SUCCESS);
+        assert_eq!(member.ask(reset.clone()).await.code, response::SUCCESS);
         assert_eq!(member.pull(40).await, response::PULL_OFFSET_MOVED);
         assert_eq!(member.pull(0).await, response::SUCCESS);
         let is_open = || {
@@ -627,6 +627,14 @@ mod tests {
         assert_eq!(member.pull(32).await, response::SUCCESS);
         save(40).await;
         assert_eq!(saved(), Some(40));
+        // Each of these commits arrives while the end of its reset is being flushed.
+        for _ in 0..20 {
+            assert_eq!(member.ask(reset.clone()).await.code, response::SUCCESS);
+            assert_eq!(member.pull(40).await, response::PULL_OFFSET_MOVED);
+            assert_eq!(member.pull(0).await, response::SUCCESS);
+            save(4).await;
+            assert_eq!(saved(), Some(4));
+        }
         member.stop().await;
     }
 }
