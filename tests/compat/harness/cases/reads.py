@@ -4,12 +4,14 @@ import re
 import time
 from collections import defaultdict
 
+from .. import remoting
 from ..checks import acknowledged, all_of, exactly_once
 from ..clusters import GROUP, MEMBERS, OurCluster
 from ..java import all_versions
 from ..paths import PROJECT
 from ..process import Child, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
+from .deploy import status
 
 BIN = PROJECT / "deploy" / "bin"
 MESSAGES = 400
@@ -89,6 +91,21 @@ def forced_rebalance(cluster: OurCluster) -> bool:
     return any(b"rebalanced consumers whose pulls were lost" in log.read_bytes() for log in logs)
 
 
+def await_commits(cluster: OurCluster, count: int) -> None:
+    """One-way commits reach the log a moment later. Waits until all members have applied them."""
+    leader = remoting.members(cluster.namesrv, GROUP)[0]
+
+    def committed() -> int:
+        return sum(remoting.committed(leader, "KnownGroup", "Known", queue) for queue in range(4))
+
+    def applied() -> list[int]:
+        return [member["appliedIndex"] for member in status(cluster, GROUP)] or [0]
+
+    wait_until(lambda: committed() == count, 30, "the offset commits")
+    goal = max(applied())
+    wait_until(lambda: min(applied()) >= goal, 30, "all members to apply the offset commits")
+
+
 @plain_case("reads/remembered", JAVA, shared=False, only="ours", is_long=True, alone=True)
 def remembered(ctx: Context) -> None:
     """A consumer that starts while there is no leader goes on where its group was. Older ones take a refused question for "never
@@ -108,6 +125,7 @@ def remembered(ctx: Context) -> None:
             with start("Push", "Push-1", topic="Known", group="KnownGroup") as consumer:
                 consumer.wait_for(*all_of(before))
                 check(consumer.finish() == 0, f"the consumer did not end cleanly (log: {consumer.log})")
+            await_commits(cluster, len(before))
             leader = cluster.leader()
             left = next(member for member in MEMBERS if member != leader)
             gone = [member for member in MEMBERS if member != left]
