@@ -212,13 +212,13 @@ def restart_each(cluster: OurCluster, jars, folder) -> None:
 
 def require_groups_named(cluster: OurCluster) -> None:
     """Requires that every line that a process with several members has logged names its group. Lines about a conf name the file
-    instead, and the line about metrics is for all members."""
+    instead, and the lines about the metrics and gRPC ports are for all members."""
     for number in range(len(MEMBERS)):
         logs = sorted((cluster.folder / "logs" / f"node0{number}").glob("broker.*.log"))
         lines = [line for log in logs for line in log.read_text(encoding="utf-8", errors="replace").splitlines()]
         check(lines, f"n{number} has logged nothing")
         conf = re.compile(rf" {re.escape(str(cluster.folder))}/conf/n{number}(-g\d)?\.conf: ")
-        shared = re.compile(r" raftmq_broker::metrics: metrics are exposed at ")
+        shared = re.compile(r": (metrics are exposed at|on gRPC ports,) ")
         named = re.compile(r"\bgroup=\"?RaftNode0\d")
         nameless = [line for line in lines if not any(known.search(line) for known in (named, conf, shared))]
         first = "\n".join(nameless[:5])
@@ -437,6 +437,8 @@ def image(ctx: Context) -> None:
     container is killed. The first build takes a quarter of an hour and more."""
     compose = ["docker", "compose", "--project-name", "raftmq-test", "--file", PROJECT / "deploy" / "container" / "compose.yaml"]
     namesrv = "127.0.0.1:9876"
+    if run(["docker", "compose", "version"]).returncode != 0:
+        raise Skip("not installed: the compose plugin of docker")
 
     def composed(*words: str, seconds: float = 60) -> str:
         done = run([*compose, *words], seconds=seconds)
