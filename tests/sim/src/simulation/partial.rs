@@ -179,6 +179,8 @@ impl Simulation {
         self.count("older-copies");
         self.crash(victim, false)?;
         self.members[victim].restore(snapshot);
+        // On a hung disk, the member would not start in time to receive the evidence.
+        self.mend(Mend::Disk(victim))?;
         self.members[leader].disk_fault.lock().take();
         self.calm_until = os::now() + EVIDENCE_WITHIN;
         // Sometimes the evidence comes only after the start. Entries do not get through meanwhile.
