@@ -179,6 +179,9 @@ class Run:
                 for segments in list(work.rglob("commitlog")):
                     shutil.rmtree(segments, ignore_errors=True)
                     segments.with_name("reserve").unlink(missing_ok=True)
+                # So would the images of the Kubernetes nodes, with over 1 GB for each case.
+                for images in list(work.glob("node*/lib/containerd")):
+                    shutil.rmtree(images, ignore_errors=True)
 
         with ports_of_a_case():
             self.judge(case.name, action)
