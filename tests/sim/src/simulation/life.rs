@@ -106,7 +106,14 @@ impl Simulation {
                 .life
                 .as_ref()
                 .is_some_and(|it| it.store.log.next_index() == 0);
-        member.recovering |= is_blank && member.group().is_some_and(|it| it.recovering());
+        // A member that crashed between the first entry and its first vote looks as if it had lost
+        // its vote file.
+        let never_voted = member.life.as_ref().is_some_and(|life| {
+            let term = life.group.as_ref().map(|it| it.role().borrow().term);
+            life.store.log.next_index() == 1 && term == Some(0)
+        });
+        member.recovering |=
+            (is_blank || never_voted) && member.group().is_some_and(|it| it.recovering());
         needless_recovery::check(member)?;
         let Some(life) = &mut member.life else {
             return Ok(());
