@@ -15,6 +15,8 @@ class Quotas:
     """The cluster and subject of each quota that was ever set, as a restore may bring it back."""
 
     subjects: set[tuple[str, str]] = field(default_factory=set)
+    # The step, the cluster and the options of each `updateQuota`.
+    changes: list[tuple[int, str, tuple[object, ...]]] = field(default_factory=list)
 
 
 def _kinds(steps: Sequence[Step], arguments: Mapping[str, str]) -> list[str]:
@@ -100,7 +102,9 @@ def delete_group(world: World, group: str) -> None:
 
 def _quota(world: World, cluster: str, subject: str, *rate: object) -> None:
     world.state(Quotas).subjects.add((cluster, subject))
-    world.admin(world.cluster(cluster), "updateQuota", "-c", cluster, "-s", subject, *rate)
+    options = "-c", cluster, "-s", subject, *rate
+    world.state(Quotas).changes.append((world.step, cluster, options))
+    world.admin(world.cluster(cluster), "updateQuota", *options)
 
 
 @procedure(Role.OUTAGE, group=consumer_groups)

@@ -3,6 +3,7 @@
 from ..sites import BrokerGroup
 from ..world import World
 from .archive import Retention, set_long_default
+from .consumers import Quotas
 from .links import unlink
 from .topics import Deletions, declare, disorder
 
@@ -32,6 +33,9 @@ def repeat_changes(world: World, group: BrokerGroup, since: int) -> None:
             disorder(world, topic)
         world.refresh(topic)
     declare_consumers(world, group)
+    for step, name, options in world.state(Quotas).changes:
+        if name == cluster.name and step > since:
+            world.admin(cluster, "updateQuota", *options)
     for consumer in world.consumers.values():
         if consumer.cluster is cluster and consumer.subscribed > since:
             # The broker group has forgotten this consumer group, until that polls again.
