@@ -245,9 +245,10 @@ class Bucket:
         self.is_up = up
 
     def prefixes(self) -> list[str]:
-        """Those with data. A leader that is killed as it begins a move leaves only a marker."""
+        """Those with data. A leader that is killed as it begins a move leaves only a marker, or
+        the hidden file of its upload."""
         marked = (it.parent for it in self.objects.glob("*/group"))
-        return [it.name for it in marked if len(list(it.glob("*"))) > 1]
+        return [it.name for it in marked if len(list(it.glob("[!.]*"))) > 1]
 
     def size(self) -> int:
         total = 0
