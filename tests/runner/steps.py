@@ -30,6 +30,8 @@ WITH_BROKERS = {"unit", "system", "compat", "bench"}
 NEED_BUILD = {"build", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
+# Time limit for all compat cases together, which take over three hours on two cores.
+ALL_CASES = 8 * 3600
 # Each of these seeds of the operator test finds another fault of release 0.10.0.
 OPERATOR_SEEDS = [
     "23",  # A broadcasting consumer is moved back in a queue that it has read.
@@ -145,7 +147,7 @@ def programs(scratch: Path, full: bool) -> list[Job]:
                 verdicts.compat,
                 env=release,
                 slots=ALONE,
-                limit_seconds=LONG,
+                limit_seconds=ALL_CASES if full else LONG,
             )
             for name, cases in [
                 ("compat, first tier", tiers.COMPAT),
