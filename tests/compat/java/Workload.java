@@ -186,7 +186,11 @@ public final class Workload {
             "body", new String(message.getBody(), StandardCharsets.UTF_8),
             "queue", message.getQueueId(), "offset", message.getQueueOffset(),
             "born", message.getBornTimestamp(), "at", System.currentTimeMillis());
-        pause(fails && key.equals("slow") ? 2000 : 0);
+        if (fails) {
+            // RocketMQ loses a message that is sent back in the millisecond of its pop: the old and
+            // the new checkpoint then have the same key, so the ack of one cancels both.
+            pause(key.equals("slow") ? 2000 : 2);
+        }
         return !fails;
     }
 

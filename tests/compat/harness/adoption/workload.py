@@ -82,7 +82,11 @@ class Workload:
         try:
             wait_until(lambda: not self.missing(), PATIENCE, "all messages", 1)
         except Failure as late:
-            raise Failure(f"these messages are missing: {self.missing()}") from late
+            lacking = self.missing()
+            bodies = set(itertools.chain(*lacking.values()))
+            seen = self.clients.of("sent") + self.clients.of("rejected")
+            history = [it for it in seen if it["body"] in bodies]
+            raise Failure(f"these messages are missing: {lacking}; history: {history}") from late
         places = {it["body"]: (it["queue"], it["offset"]) for it in self.sent("ordered")}
         for group in "orderly", "broadcast", "own":
             got = [it for it in self.got(group) if it["body"] in places]
