@@ -48,10 +48,14 @@ def follow_tutorial(ctx: Context, archive: Path) -> None:
         cluster.stop()
 
 
-@plain_case("portable/guard", ("objdump",), shared=False, only="ours")
+@plain_case("portable/guard", ("objdump", "rustc"), shared=False, only="ours")
 def guard(ctx: Context) -> None:
     """An ordinary build is not packaged as a portable one."""
-    done = run([PACKAGE, "--portable", ctx.work / "out"], env={"RAFTMQ_BIN_DIR": str(binaries())})
+    # The binaries under test may be those of a portable package.
+    source = ctx.work / "raftmq.rs"
+    source.write_text("fn main() {}\n", encoding="utf-8")
+    succeed("rustc", source, "--out-dir", ctx.work)
+    done = run([PACKAGE, "--portable", ctx.work / "out"], env={"RAFTMQ_BIN_DIR": str(ctx.work)})
     is_rejected = done.returncode == 1 and "libgcc_s" in done.stdout and "GLIBC_2." in done.stdout
     check(is_rejected and not any((ctx.work / "out").iterdir()), done.stdout)
 
