@@ -221,7 +221,10 @@ class Ledger:
             self.rewind(reader, (it for it in self.beyond_forks() if it in stored))
         for reader, topic in self._left_at_start:
             self.rewind(reader, (it for it in stored if it.topic == topic))
-        self._before_forks[home] = self._before_forks.get(home, mark.certain) & mark.certain
+        # A pending message may reach its queue after the fork, unless a reader had it before.
+        read = {it for _, it in mark.done}
+        before = frozenset(it for it in mark.certain if not it.pending or it in read)
+        self._before_forks[home] = self._before_forks.get(home, before) & before
 
     def left_at_start(self, reader: str, topic: str) -> None:
         """A reset has given a reader that commits nothing the offset to which a fork returns it."""

@@ -197,6 +197,12 @@ class Checks(unittest.TestCase):
         self.consume("elsewhere", home="one/b")
         self.assertEqual([it.body for it in self.ledger.beyond_forks()], ["between", "after"])
 
+    def test_a_timer_that_is_pending_at_a_fork_lies_beyond_it(self):
+        self.consume("delivered", pending=True)
+        self.send("waiting", pending=True)
+        self.ledger.fork(HOME, self.ledger.mark(HOME))
+        self.assertEqual([it.body for it in self.ledger.beyond_forks()], ["waiting"])
+
     def test_a_link_or_a_salvage_may_store_a_message_again(self):
         self.consume("copied", copy=True, unique=True)
         self.consume("salvaged", resent=True, unique=True)
