@@ -63,7 +63,8 @@ def _kill(browser: Browser, cluster: OurCluster) -> float:
     member = browser.row("Leader").locator("td").first.inner_text()
     began = time.monotonic()
     os.kill(int((cluster.folder / f"run/{member}.pid").read_text()), signal.SIGKILL)
-    _until_shown(browser, rf"(?s)(?=.*{member}\s+Unreachable)(?=.*n\d\s+Leader)")
+    # Without the anchor, a failing search takes quadratic time in the length of the page.
+    _until_shown(browser, rf"(?s)\A(?=.*{member}\s+Unreachable)(?=.*n\d\s+Leader)")
     seconds = time.monotonic() - began
     cluster.restart(member)
     return seconds
