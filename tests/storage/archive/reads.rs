@@ -17,6 +17,8 @@ use crate::traffic::{MIB, STEP, WITHIN, wait_doctor};
 
 const CACHE: u64 = 8 * MIB;
 const CONSUMERS: i64 = 100;
+/// The stack and the allocator's cache of an unoptimized thread that has read rows.
+const THREAD_BYTES: u64 = 384 * 1024;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A topic with 0.1 % of the traffic downloads less than twice its bytes. Then 100 consumers read a
@@ -44,6 +46,9 @@ pub(super) fn downloads() -> Result<()> {
     s3.proxy.set_delay(Duration::from_millis(30));
     let (address, share) = (cluster.members[0].address(), dense.end() / CONSUMERS);
     let (before, mut cache, mut memory) = (cluster.private_bytes(0)?, 0, 0);
+    let process = cluster.members[0].process.as_ref().context("not started")?;
+    let tasks = || std::fs::read_dir(format!("/proc/{}/task", process.pid()));
+    let (idle_threads, mut threads) = (tasks()?.count(), 0);
     std::thread::scope(|scope| {
         let read = |nth| {
             dense.read(
@@ -56,6 +61,7 @@ pub(super) fn downloads() -> Result<()> {
         while consumers.iter().any(|it| !it.is_finished()) {
             cache = cache.max(status(broker)?["cacheBytes"].as_u64().context("no cache")?);
             memory = memory.max(cluster.private_bytes(0)?.saturating_sub(before));
+            threads = threads.max(tasks()?.count().saturating_sub(idle_threads));
             pause(STEP);
         }
         let mut outcomes = consumers.into_iter().map(|it| it.join());
@@ -63,11 +69,12 @@ pub(super) fn downloads() -> Result<()> {
     })?;
     let downloaded = s3.proxy.counts().downloaded;
     say(format!(
-        "{downloaded} bytes downloaded; memory grew by {memory}"
+        "{downloaded} bytes downloaded; memory grew by {memory}, with {threads} more threads"
     ));
     ensure!((1..=CACHE).contains(&cache), "the cache had {cache} bytes");
-    // A response in flight can keep an evicted chunk in memory.
-    let limit = CACHE + CONSUMERS.cast_unsigned() * MIB;
+    // A pull looks up its chunk on a blocking thread, and a busier machine starts more of those.
+    // The constant part covers the bucket's connections, and memory that the allocator keeps.
+    let limit = CACHE + 32 * MIB + threads as u64 * THREAD_BYTES;
     ensure!(memory < limit, "memory grew by {memory} bytes");
     finish(cluster)
 }
