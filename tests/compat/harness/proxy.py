@@ -77,3 +77,5 @@ class ProxiedBroker(ProxiedCluster):
         self.jars.fetch()
         for name in ("namesrv", *self.members):
             self.start_one(name)
+        # The proxy exits if it finds no route, and the broker can register seconds after its boot.
+        wait_until(self.leader, 60, f"RocketMQ's broker to be registered at {self.namesrv}")
