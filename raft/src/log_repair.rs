@@ -99,12 +99,12 @@ impl LogRepair {
     /// core does not run yet: this process has acknowledged nothing, so the log may be truncated at
     /// a hole whose entries no quorum can have, and a takeover ends the repair early.
     ///
-    /// Holes of which no member needs the entries any more stay: they go when the log is trimmed here, too.
+    /// Holes that no member needs stay until the log is trimmed here. Returns their `next_index`.
     ///
     /// # Errors
     /// The reason why the store takes no writes any more, so that nothing can be repaired; or why this member has to be
     /// seeded first, which its next start does.
-    pub(crate) async fn run(&self, before_start: bool) -> Result<(), Arc<str>> {
+    pub(crate) async fn run(&self, before_start: bool) -> Result<Vec<u64>, Arc<str>> {
         let mut told: Option<Instant> = None;
         let mut unneeded: Vec<u64> = Vec::new();
         let mut hindered: BTreeSet<u64> = BTreeSet::new();
@@ -112,14 +112,14 @@ impl LogRepair {
             let mut holes = self.store.log.holes();
             holes.retain(|hole| !unneeded.contains(&hole.next_index));
             if holes.is_empty() {
-                return Ok(());
+                return Ok(unneeded);
             }
             if let Some(reason) = self.store.poisoned() {
                 return Err(reason);
             }
             let is_taken_over = &self.network.identity.lineage.is_ending;
             if before_start && is_taken_over.load(Ordering::Relaxed) {
-                return Ok(());
+                return Ok(unneeded);
             }
             let answers = self.network.survey_others().await;
             if before_start {
@@ -164,7 +164,7 @@ impl LogRepair {
                         unneeded.push(hole.next_index);
                     }
                     Outcome::Missing(_) | Outcome::Hindered(_)
-                        if self.is_unneeded(hole, trimmed_to) =>
+                        if hole.next_index <= trimmed_to && !needs(&self.store, hole) =>
                     {
                         unneeded.push(hole.next_index);
                         tracing::warn!(group = %self.options.group, member = self.options.self_id,
@@ -224,11 +224,6 @@ impl LogRepair {
         }
     }
 
-    /// Whether a hole has only entries that the group has trimmed and that are applied here.
-    fn is_unneeded(&self, hole: &Hole, trimmed_to: u64) -> bool {
-        hole.next_index <= trimmed_to && !needs(&self.store, hole)
-    }
-
     /// Whether a hole is a torn write. An applied entry was flushed, whatever its bytes look like.
     fn is_torn(&self, hole: &Hole) -> bool {
         let is_torn = hole.torn || crate::sim::skips(crate::sim::Safeguard::LostTail);
@@ -243,6 +238,16 @@ impl LogRepair {
     fn has_applied(&self, index: u64) -> bool {
         let applied = self.store.state.applied();
         applied.is_some_and(|applied| applied.index >= index)
+    }
+
+    /// Returns why the Raft core did not start, although [`Self::run`] left only unneeded holes.
+    /// The core reads some applied entries, such as the first. Seeding removes a hole at those.
+    pub(crate) fn give_up(&self, error: String) -> Arc<str> {
+        let is_cause = |hole: &&Hole| error.contains(&*hole.path.to_string_lossy());
+        match self.store.log.holes().iter().find(is_cause) {
+            Some(hole) if !self.options.vote_despite_loss => self.want_seed(hole),
+            _ => error.into(),
+        }
     }
 
     /// Notes that this member has to be seeded, and returns why.

@@ -18,7 +18,7 @@ use crate::hand_over::Load;
 use crate::health::{GiveWay, ProbeHandler};
 use crate::lease::Lease;
 use crate::level::Levels;
-use crate::log_repair::{LogRepair, needs};
+use crate::log_repair::LogRepair;
 use crate::log_storage::LogStorage;
 use crate::members::{Members, Removal, finish_changes};
 use crate::network::{
@@ -197,10 +197,7 @@ pub(crate) async fn start(
 
     let (raft, applied_term_seen) = loop {
         let last = store.log.last();
-        log_repair
-            .run(true)
-            .await
-            .map_err(|reason| storage(&reason))?;
+        let skipped = log_repair.run(true).await.map_err(|it| storage(&it))?;
         if store.log.last() < last && !vote.recovering() {
             let checked = rollback.after_truncation().await;
             checked.map_err(|error| storage(&error))?;
@@ -232,10 +229,9 @@ pub(crate) async fn start(
         );
         match built.await {
             Ok(raft) => break (raft, applied_term_seen),
-            // Applying has met damage before the log's checkpoint, where opening the log does not
-            // look: an earlier start had found it, and ended before it was repaired.
-            Err(_) if store.log.holes().iter().any(|hole| needs(&store, hole)) => {}
-            Err(error) => return Err(storage(&error)),
+            // It met corruption before the log's checkpoint, where opening the log does not look.
+            Err(_) if (store.log.holes().iter()).any(|it| !skipped.contains(&it.next_index)) => {}
+            Err(error) => return Err(storage(&log_repair.give_up(error.to_string()))),
         }
     };
     // Determined again, because the repair may have truncated the log.

@@ -282,7 +282,71 @@ async fn a_member_starts_without_what_the_others_have_trimmed() {
     assert!(said[0].contains("No action is needed"), "{said:?}");
 }
 
-/// The same, but the follower has to apply the lost entries once more: it is seeded, and says why.
+/// Stops a member, and flips a bit in the last byte of the first entry of its log.
+async fn corrupt_first_entry(cluster: &mut Cluster, member: u64) {
+    let log = cluster.group(member).store().log.clone();
+    let size = log
+        .read(log.first_index(), log.first_index() + 1, None)
+        .unwrap()[0]
+        .raw
+        .len();
+    let first = format!("commitlog/{:020}", log.min_position());
+    drop(log);
+    cluster.put_down(member).await;
+    let path = cluster.folder(member).join(first);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[size - 1] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+/// The Raft core reads the first entry at its start, although it was applied long ago.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_first_entry_is_repaired_at_the_start() {
+    let mut cluster = trimmed("first").await;
+    cluster.trim(3).await;
+    let member = follower(&cluster).await;
+    corrupt_first_entry(&mut cluster, member).await;
+    cluster.start(member).await;
+    caught_up(&mut cluster).await;
+    assert!(!said("first", "repaired corruption in the log").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_seeded_whose_corrupt_first_entry_the_others_have_trimmed() {
+    let mut cluster = trimmed("gone").await;
+    cluster.trim(3).await;
+    let member = follower(&cluster).await;
+    corrupt_first_entry(&mut cluster, member).await;
+    cluster.trim(1).await;
+    cluster.start(member).await;
+    caught_up(&mut cluster).await;
+    assert!(!said("gone", "the other members have already trimmed them").is_empty());
+}
+
+/// The member has opened its store by the time of the trim, so only its next start can seed it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_first_entry_that_is_trimmed_during_the_start_fails_only_that_start() {
+    let mut cluster = trimmed("during").await;
+    cluster.trim(3).await;
+    let member = follower(&cluster).await;
+    corrupt_first_entry(&mut cluster, member).await;
+    let options = cluster.options(member);
+    let store = open_store(&options, cluster.folder(member)).await;
+    cluster.trim(1).await;
+    let echo = Echo {
+        member,
+        held: Mutex::default(),
+    };
+    let started = Group::start(options, store, Arc::new(echo)).await;
+    let error = started.err().expect("it has started").to_string();
+    assert!(error.ends_with("This happens at its next start"), "{error}");
+    cluster.start(member).await;
+    caught_up(&mut cluster).await;
+    assert_eq!(cluster.group(member).store().log.holes(), []);
+}
+
+/// A lost segment is trimmed elsewhere, but the follower has to apply its entries once more: it is
+/// seeded, and says why.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_seeded_that_needs_what_the_others_have_trimmed() {
     let mut cluster = trimmed("needed").await;

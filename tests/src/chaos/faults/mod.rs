@@ -440,19 +440,21 @@ impl FaultInjector {
     }
 
     /// Starts a member again that ended although no fault ended it, and returns an error that says so. There is no error if its
-    /// disk was full or its log was truncated under it: such a member may end, and its supervisor
-    /// starts it again.
+    /// disk was full, its log was truncated under it, or it has to be seeded because of corruption:
+    /// such a member may end, and its supervisor starts it again.
     pub fn start_again(&mut self, member: usize) -> Result<()> {
         let ended = self.subject.require_running();
         if self.wipe_if_identity_is_rejected(member)? {
             return self.start(member);
         }
-        let excused = self.full.contains(&member) || self.excuse_truncation(member);
+        let excused = self.full.contains(&member)
+            || self.awaits_seeding(member)?
+            || self.excuse_truncation(member);
         self.start(member)?;
         match ended {
             Err(error) if excused => {
                 say(format!(
-                    "    n{member}, whose disk was full or log truncated: {error:#}"
+                    "    n{member}, whose disk was full or log corrupt: {error:#}"
                 ));
                 Ok(())
             }

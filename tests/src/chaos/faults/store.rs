@@ -150,6 +150,13 @@ impl FaultInjector {
         victim.is_some_and(|it| std::mem::take(&mut it.may_exit))
     }
 
+    /// Whether the corrupted member has exited to be seeded, as the others have trimmed its loss.
+    pub(super) fn awaits_seeding(&self, member: usize) -> Result<bool> {
+        let is_victim = self.victim.as_ref().is_some_and(|it| it.member == member);
+        let says_so = |log| tail(log, 1).contains("the other members have already trimmed them");
+        Ok(is_victim && says_so(&self.subject.cluster()?.members[member].log))
+    }
+
     /// Applies the manual's remedy to a member that rejects its corrupt identity file, which it
     /// cannot tell from the store of another member: deletes the store. False in any other case.
     pub(super) fn wipe_if_identity_is_rejected(&mut self, member: usize) -> Result<bool> {
