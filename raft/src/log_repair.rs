@@ -98,7 +98,6 @@ impl LogRepair {
     /// Repairs all holes of the log, and returns once there are none. With `before_start`, the Raft
     /// core does not run yet: this process has acknowledged nothing, so the log may be truncated at
     /// a hole whose entries no quorum can have, and a takeover ends the repair early.
-    ///
     /// Holes that no member needs stay until the log is trimmed here. Returns their `next_index`.
     ///
     /// # Errors

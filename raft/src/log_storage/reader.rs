@@ -175,7 +175,10 @@ impl RaftLogReader<Types> for LogReader {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = clip(&self.log, &range);
-        read(&self.log, start, end, None)
+        // openraft's start needs only the ID of the first entry, whose loss may have been given up.
+        let is_first = (start, end) == (self.log.first_index(), start + 1);
+        let id = || Some(self.unread(start, end)).filter(|it| is_first && !it.is_empty());
+        read(&self.log, start, end, None).or_else(|error| id().ok_or(error))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {

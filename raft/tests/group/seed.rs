@@ -290,13 +290,21 @@ async fn corrupt_first_entry(cluster: &mut Cluster, member: u64) {
         .unwrap()[0]
         .raw
         .len();
-    let first = format!("commitlog/{:020}", log.min_position());
+    let nth = log.min_position() / SEGMENT;
     drop(log);
     cluster.put_down(member).await;
-    let path = cluster.folder(member).join(first);
-    let mut bytes = fs::read(&path).unwrap();
-    bytes[size - 1] ^= 1;
-    fs::write(path, bytes).unwrap();
+    flip(&cluster.folder(member), nth, size as u64 - 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_entry_that_no_member_has_can_be_given_up() {
+    let mut cluster = Cluster::started("lone", 1).await;
+    cluster.fill(3 * SEGMENT).await;
+    cluster.trim(3).await;
+    corrupt_first_entry(&mut cluster, 0).await;
+    cluster.tune = |options| options.vote_despite_loss = true;
+    cluster.start(0).await;
+    cluster.store("after", 0, b"one more").await;
 }
 
 /// The Raft core reads the first entry at its start, although it was applied long ago.
@@ -333,6 +341,8 @@ async fn a_corrupt_first_entry_that_is_trimmed_during_the_start_fails_only_that_
     let options = cluster.options(member);
     let store = open_store(&options, cluster.folder(member)).await;
     cluster.trim(1).await;
+    // Between a trim and its purge, the state no longer knows the ID of the first entry.
+    store.state.adopt_trim(store.log.end_position());
     let echo = Echo {
         member,
         held: Mutex::default(),
