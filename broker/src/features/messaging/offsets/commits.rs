@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::pending_offsets::OffsetKey;
 use super::{Offsets, SAVED_WITHIN};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::base::runtime::spawn;
 
 /// The client ID under which a request's connection consumes in its group; empty if it has sent no
 /// such heartbeat. Commits that members make for a client have no such field.
@@ -132,9 +133,9 @@ impl Offsets {
     pub(crate) async fn update_for_sure(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let (key, offset, mut effect) = self.update(request)?;
         if effect == Effect::Ignore && sender_of(request) != Sender::Foreign {
-            // A consumer that has followed a reset may commit while the reset's end is in flight.
+            // A consumer that has followed a reset may commit before the task that ends it has run.
             // The second attempt never moves the group back, so it cannot undo a skip.
-            drop(timeout(SAVED_WITHIN, self.resets.writing.lock()).await);
+            drop(timeout(SAVED_WITHIN, spawn(Arc::clone(self).end_reset(key.clone()))).await);
             self.check(&header(request)?)?;
             effect = self.commit(&key, offset, Sender::Consumer)?;
         }

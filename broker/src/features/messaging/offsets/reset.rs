@@ -372,8 +372,8 @@ impl Offsets {
     /// Ends a reset: a consumer has pulled at the new offset, or ignores it. From now on consumers'
     /// commits count again. Resets end in batches, or thousands of queues would keep the next reset
     /// or deletion waiting for as many entries.
-    async fn end_reset(self: Arc<Self>, key: OffsetKey) {
-        let one_at_a_time = self.resets.writing.lock().await;
+    pub(super) async fn end_reset(self: Arc<Self>, key: OffsetKey) {
+        let _one_at_a_time = self.resets.writing.lock().await;
         let term = self.cx.role().term;
         // A newer reset may have taken the place of the one that was to end.
         let ending = self.resets.ending(&key);
@@ -414,18 +414,18 @@ impl Offsets {
                 }
             }
         });
-        drop(one_at_a_time);
         if self.cx.config.pull.get().follower_reads && !rewound.is_empty() {
             // A strong reference would keep the store from being opened again after this member
             // has stopped.
             let this = Arc::downgrade(&self);
-            drop(self);
-            tokio::time::sleep(OLD_POSITIONS_FOR).await;
-            if let Some(this) = this.upgrade() {
-                for key in &rewound {
-                    this.resets.forget_old_position(key);
+            let _task = spawn(async move {
+                tokio::time::sleep(OLD_POSITIONS_FOR).await;
+                if let Some(this) = this.upgrade() {
+                    for key in &rewound {
+                        this.resets.forget_old_position(key);
+                    }
                 }
-            }
+            });
         }
     }
 
