@@ -1,6 +1,7 @@
 //! Work that waits for the disk, kept off the thread that carries heartbeats.
 
 use std::any::Any;
+use std::io;
 
 use futures::TryFutureExt as _;
 use tokio::task::{JoinError, JoinHandle};
@@ -13,6 +14,14 @@ pub fn spawn_blocking<T: Send + 'static>(
         Ok(result) => *result,
         Err(_) => unreachable!("the work has returned a T"),
     })
+}
+
+/// Runs a store operation with [`spawn_blocking`]. A panic in it becomes an error.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> raftmq_store::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let result = spawn_blocking(work).await.map_err(io::Error::other)?;
+    result.map_err(io::Error::other)
 }
 
 /// The types are erased, because each type of task compiles its own copy of tokio's task code.

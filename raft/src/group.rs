@@ -762,15 +762,8 @@ impl Group {
             }
             inner.server.abort();
             let store = inner.store.clone();
-            let saved = crate::blocking::spawn_blocking(move || store.close()).await;
-            match saved {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    tracing::error!(group = self.name(), %error, "cannot close the store cleanly")
-                }
-                Err(error) => {
-                    tracing::error!(group = self.name(), %error, "cannot close the store cleanly")
-                }
+            if let Err(error) = crate::blocking::blocking(move || store.close()).await {
+                tracing::error!(group = self.name(), %error, "cannot close the store cleanly");
             }
             if let Some(runtime) = inner.runtime.lock().take() {
                 runtime.shutdown_background();

@@ -20,6 +20,7 @@ use raftmq_store::{CommitLog, CommittedMark, EntryKind, FlushMode, NewEntry, Sta
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
+use crate::blocking::blocking;
 use crate::encoding::encode_membership;
 use crate::hand_over::Load;
 use crate::types::{
@@ -250,16 +251,5 @@ impl RaftLogStorage<Types> for LogStorage {
     /// handles no heartbeat. Entries that stay do no harm: openraft does not ask for them any more.
     async fn purge(&mut self, _upto: LogId) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// Runs something that waits for the disk on a thread of its own: the Raft runtime's worker
-/// also carries heartbeats.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> raftmq_store::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    match crate::blocking::spawn_blocking(work).await {
-        Ok(result) => result.map_err(io::Error::other),
-        Err(error) => Err(io::Error::other(error)),
     }
 }

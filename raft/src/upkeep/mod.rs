@@ -2,7 +2,7 @@
 //! repair it, and watch the disk.
 
 mod disk;
-mod purge;
+pub(crate) mod purge;
 mod scrub;
 mod space;
 

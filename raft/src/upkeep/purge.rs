@@ -8,14 +8,16 @@
 //! Invariant: no other member keeps this disk from being freed. One that copies or is being sent
 //! the trimmed entries delays the purge only while there is space, and is seeded afterwards.
 
+use std::io;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use raftmq_store::budget::WriteClass;
-use raftmq_store::{CommitLog, Error, LogId};
+use raftmq_store::{CommitLog, Error, LogId, Store};
 use tokio::time::Instant;
 
 use super::Upkeep;
+use crate::blocking::blocking;
 use crate::network::Lane;
 
 /// Time between two looks.
@@ -67,26 +69,28 @@ fn is_low(log: &CommitLog) -> bool {
 /// The entry to purge up to; `None` if there is nothing to purge, or if the entries have to stay
 /// because the state is not durable that far or a member is fetching the log. If space is tight,
 /// that member has to begin again, unless it has these entries already.
-async fn due(upkeep: &Upkeep) -> Result<Option<LogId>, Error> {
+async fn due(upkeep: &Upkeep) -> io::Result<Option<LogId>> {
     let store = upkeep.store.clone();
     let held = upkeep.repair_source.holds_log() && !is_tight(&store.log);
     if store.state.log_start() <= store.log.min_position() || held {
         return Ok(None);
     }
-    let look = move || {
-        let start = store.state.log_start();
-        store.persist_for_purge()?;
-        let start = start.min(store.state.persisted_position());
-        let upto = store.log.last_before(start)?;
-        Ok(upto.filter(|upto| store.state.persisted() >= Some(*upto)))
-    };
-    match crate::blocking::spawn_blocking(look).await {
-        Ok(upto) => upto,
-        Err(error) => {
-            tracing::error!(%error, "the log purge task failed");
-            Ok(None)
-        }
-    }
+    blocking(move || durably_trimmed(&store)).await
+}
+
+/// Saves the state, and returns the last trimmed entry that it no longer needs.
+fn durably_trimmed(store: &Store) -> Result<Option<LogId>, Error> {
+    let start = store.state.log_start();
+    store.persist_for_purge()?;
+    let start = start.min(store.state.persisted_position());
+    let upto = store.log.last_before(start)?;
+    Ok(upto.filter(|upto| store.state.persisted() >= Some(*upto)))
+}
+
+/// Purges while no Raft core runs. Returns whether that has removed a segment.
+pub(crate) fn before_start(store: &Store) -> bool {
+    let upto = durably_trimmed(store).ok().flatten();
+    upto.is_some_and(|upto| store.log.purge(upto.index).is_ok_and(|bytes| bytes > 0))
 }
 
 async fn purge(upkeep: &Upkeep, upto: LogId) {
@@ -117,15 +121,14 @@ async fn purge(upkeep: &Upkeep, upto: LogId) {
     until(is_over).await;
     interrupt_followers_behind(upkeep, upto);
     let log = upkeep.store.log.clone();
-    match crate::blocking::spawn_blocking(move || log.purge(upto.index)).await {
-        Ok(Ok(bytes)) => {
+    match blocking(move || log.purge(upto.index)).await {
+        Ok(bytes) => {
             tracing::info!(group = %upkeep.log_repair.options.group, %upto, bytes,
                 log_start = upkeep.store.log.min_position(), "deleted the log prefix");
         }
         // With a full disk the purge is tried again; any other failure has poisoned the store,
         // which ends this member.
-        Ok(Err(error)) => tracing::warn!(%error, "cannot delete the log prefix yet; will retry"),
-        Err(error) => tracing::error!(%error, "the log purge task failed"),
+        Err(error) => tracing::warn!(%error, "cannot delete the log prefix yet; will retry"),
     }
 }
 

@@ -307,6 +307,25 @@ async fn a_first_entry_that_no_member_has_can_be_given_up() {
     cluster.store("after", 0, b"one more").await;
 }
 
+/// Between a trim and its purge, the state no longer knows the ID of the first entry.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_entry_can_be_given_up_between_its_trim_and_its_purge() {
+    let mut cluster = Cluster::started("unpurged", 1).await;
+    cluster.fill(3 * SEGMENT).await;
+    cluster.trim(3).await;
+    corrupt_first_entry(&mut cluster, 0).await;
+    cluster.tune = |options| options.vote_despite_loss = true;
+    let options = cluster.options(0);
+    let store = open_store(&options, cluster.folder(0)).await;
+    store.state.adopt_trim(store.log.end_position());
+    assert!(store.state.log_start() > store.log.min_position());
+    store.state.persist().unwrap();
+    drop(store);
+    cluster.start(0).await;
+    cluster.store("after", 0, b"one more").await;
+    assert_eq!(cluster.group(0).store().log.holes(), []);
+}
+
 /// The Raft core reads the first entry at its start, although it was applied long ago.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_first_entry_is_repaired_at_the_start() {
@@ -341,8 +360,14 @@ async fn a_corrupt_first_entry_that_is_trimmed_during_the_start_fails_only_that_
     let options = cluster.options(member);
     let store = open_store(&options, cluster.folder(member)).await;
     cluster.trim(1).await;
-    // Between a trim and its purge, the state no longer knows the ID of the first entry.
-    store.state.adopt_trim(store.log.end_position());
+    store.state.adopt_trim(store.log.min_position() + SEGMENT);
+    // With a corrupt end, the trimmed segment cannot be purged either.
+    let last = store.log.last_before(store.state.log_start());
+    let last = last.unwrap().unwrap().index;
+    let last = store.log.read(last, last + 1, None).unwrap().remove(0);
+    let end = last.position + last.raw.len() as u64 - 1;
+    drop(last);
+    flip(&cluster.folder(member), end / SEGMENT, end % SEGMENT);
     let echo = Echo {
         member,
         held: Mutex::default(),
