@@ -12,7 +12,7 @@ use openraft::storage::{ApplyResponder, RaftSnapshotBuilder, RaftStateMachine};
 use raftmq_store::{EntryKind, State, StoredEntry};
 use tokio::sync::watch;
 
-use crate::blocking::spawn_blocking;
+use crate::blocking::{blocking, spawn_blocking};
 use crate::encoding::decode_membership;
 use crate::hand_over::Load;
 use crate::types::{
@@ -179,15 +179,12 @@ impl RaftSnapshotBuilder<Types> for SnapshotName {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let state = self.0.clone();
-        let persisted = spawn_blocking(move || match state.persist() {
+        let persisted = blocking(move || match state.persist() {
             // With a full disk, the state that is durable already will do.
             Err(error) if error.is_no_space() => Ok(()),
             outcome => outcome,
         });
-        persisted
-            .await
-            .map_err(io::Error::other)?
-            .map_err(io::Error::other)?;
+        persisted.await?;
         match name_snapshot(&self.0)? {
             Some(named) => Ok(named),
             // Only with a full disk: the membership is newer than the durable state. That does no

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::observed::Others;
 use super::{Health, Trouble};
+use crate::encoding::newest_membership;
 use crate::network::{ForwardError, ForwardHandler, Lane, Origin};
 use crate::parts::Parts;
 use crate::pb;
@@ -191,7 +192,7 @@ impl Prober {
         let others = network.links.others_active().into_iter();
         let mut replies: FuturesUnordered<_> = others.map(|id| self.ask(id)).collect();
         let mut responding = BTreeSet::from([parts.options.self_id]);
-        let mut heard = BTreeSet::new();
+        let (mut heard, mut answers) = (BTreeSet::new(), Vec::new());
         while let Some(reply) = replies.next().await {
             let Some((id, reply)) = reply else { continue };
             if reply.sends_work.unwrap_or(reply.leads) {
@@ -199,14 +200,18 @@ impl Prober {
             }
             responding.insert(id);
             heard.extend(reply.hears);
+            answers.push(reply);
         }
+        // A member that has missed a switchover would take the standbys for a quorum.
+        let newest = newest_membership(answers.iter()).map(|it| it.1.get_joint_config().clone());
+        let voters = [configs(&parts.raft, network), newest.unwrap_or_default()].concat();
         // A leader whose heartbeats arrive may serve its own clients, although nobody reaches it.
         // What the others hear counts too, as this member may be frozen or partitioned from it.
         if *parts.heard.lock() + parts.options.heartbeat * 2 > began {
             heard.extend(parts.role.borrow().leader);
         }
         let is_one_way = !heard.is_subset(&responding);
-        match is_one_way || !is_quorum(&configs(&parts.raft, network), &responding) {
+        match is_one_way || !is_quorum(&voters, &responding) {
             true => Others::Work,
             false => Others::Fail,
         }

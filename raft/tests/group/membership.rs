@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::logs::said;
-use crate::support::{Cluster, PATIENCE, free_ports, open_store};
+use crate::support::{Cluster, PATIENCE, free_ports, open_store, until};
 use raftmq_raft::{MemberChange, MemberError, MemberRole, MemberStatus, Peer, QuorumState};
 
 /// Has the leader carry out a change. Tries again while leadership moves, a member lacks entries or is late with an answer.
@@ -52,6 +52,31 @@ async fn voters(cluster: &Cluster) -> Vec<u64> {
     let mut status = cluster.group(leader).member_status().await;
     status.retain(|member| member.role != MemberRole::Learner);
     status.into_iter().map(|member| member.id).collect()
+}
+
+/// Members 1 and 2 are a quorum of the voters that 2 knows. The real one may serve out of its reach.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_quorum_does_not_keep_a_member_available() {
+    let mut cluster = Cluster::started("outdated", 3).await;
+    cluster.store("t", 0, b"m").await;
+    cluster.settled().await;
+    cluster.put_down(2).await;
+    for _ in 0..2 {
+        let id = join(&mut cluster).await;
+        change(&cluster, MemberChange::Promote { id }).await;
+    }
+    cluster.settled().await;
+    for id in [0, 1, 3, 4] {
+        cluster.put_down(id).await;
+    }
+    cluster.tune = |_| {};
+    cluster.start_together(&[1, 2]).await;
+    let member = cluster.group(2);
+    tokio::spawn(member.run_probes(Box::new(|| None)));
+    until("n2 is unavailable", || {
+        member.is_unavailable().then_some(())
+    })
+    .await;
 }
 
 /// The first member is wiped. It has replayed only the entries from its time as the only voter when
