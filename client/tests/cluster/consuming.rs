@@ -604,11 +604,12 @@ async fn a_refused_filter_is_logged_as_one_warning() {
     // Applies to this thread only, which runs all tasks of this test.
     let _logging = tracing::subscriber::set_default(warnings.clone());
     let cluster = Cluster::start(1, "T");
-    let (consumer, _seen) = consumer(&cluster, options("g")).await;
-    eventually("all queues", || consumer.assigned().len() == 4).await;
+    let (_consumer, _seen) = consumer(&cluster, options("g")).await;
+    // A reader whose request for its first offset is rejected never pulls.
+    let pulls = || cluster.asked(request::PULL_MESSAGE, 0);
+    eventually("a pull of each queue", || pulls() >= 4).await;
     cluster.set_mood(0, Mood::Refuses(23));
     eventually("a warning", || warnings.about("CODE: 23") > 0).await;
-    let pulls = || cluster.asked(request::PULL_MESSAGE, 0);
     let before = pulls();
     eventually("more pulls", || pulls() >= before + 8).await;
     assert_eq!(warnings.about("CODE: 23"), 1, "{:?}", warnings.0);
