@@ -239,16 +239,6 @@ impl LogRepair {
         applied.is_some_and(|applied| applied.index >= index)
     }
 
-    /// Returns why the Raft core did not start, although [`Self::run`] left only unneeded holes.
-    /// The core reads some applied entries, such as the first. Seeding removes a hole at those.
-    pub(crate) fn give_up(&self, error: String) -> Arc<str> {
-        let is_cause = |hole: &&Hole| error.contains(&*hole.path.to_string_lossy());
-        match self.store.log.holes().iter().find(is_cause) {
-            Some(hole) if !self.options.vote_despite_loss => self.want_seed(hole),
-            _ => error.into(),
-        }
-    }
-
     /// Notes that this member has to be seeded, and returns why.
     fn want_seed(&self, hole: &Hole) -> Arc<str> {
         let why = trimmed_elsewhere(hole);

@@ -37,7 +37,7 @@ use crate::runtime::spawn;
 use crate::state_machine::StateMachine;
 use crate::transfer::{self, Transfer};
 use crate::types::Raft;
-use crate::upkeep::{ScrubStats, Scrubber, Upkeep, purge};
+use crate::upkeep::{ScrubStats, Scrubber, Upkeep};
 use crate::vote_keeper::{VoteKeeper, spent_vote};
 use crate::voter_state::VoterState;
 
@@ -231,9 +231,7 @@ pub(crate) async fn start(
             Ok(raft) => break (raft, applied_term_seen),
             // It met corruption before the log's checkpoint, where opening the log does not look.
             Err(_) if (store.log.holes().iter()).any(|it| !skipped.contains(&it.next_index)) => {}
-            // It may have failed at a trimmed entry, whose ID the state no longer knows.
-            Err(_) if !skipped.is_empty() && purge::before_start(&store) => {}
-            Err(error) => return Err(storage(&log_repair.give_up(error.to_string()))),
+            Err(error) => return Err(storage(&error)),
         }
     };
     // Determined again, because the repair may have truncated the log.

@@ -131,7 +131,7 @@ impl RaftLogStorage<Types> for LogStorage {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState> {
-        let last_purged_log_id = self.log.purged().map(log_id);
+        let last_purged_log_id = self.get_log_reader().await.purged();
         let last_log_id = self.log.last().map(log_id).or(last_purged_log_id);
         Ok(LogState {
             last_purged_log_id,

@@ -45,9 +45,8 @@ impl LogReader {
             return Vec::new();
         };
         let term_ends = self.state.term_ends();
-        let log_start = self.state.log_start();
-        let base = self.log.base();
-        if base.position < log_start || start < base.next_index {
+        let first_kept = self.log.first_index_from(self.state.log_start());
+        if first_kept.is_none_or(|first| start < first) {
             return Vec::new();
         }
         let entry = |index| {
@@ -57,6 +56,21 @@ impl LogReader {
         };
         let end = end.min(start + UNREAD_MAX).min(applied.index + 1);
         (start..end).map(entry).collect()
+    }
+
+    /// The entry up to which openraft treats the log as purged.
+    ///
+    /// Invariant: its start needs no applied entry from a hole. Between a trim and its purge, only
+    /// the log has the IDs of the trimmed entries, so a hole among them hides them all.
+    pub(super) fn purged(&self) -> Option<LogId> {
+        let follows_hole = |first: &u64| self.log.holes().iter().any(|it| it.first_index < *first);
+        let first_kept = self.log.first_index_from(self.state.log_start());
+        let Some(first) = first_kept.filter(follows_hole) else {
+            return self.log.purged().map(log_id);
+        };
+        // The hole may extend to the last applied entry.
+        let known = self.unread(first, first + 1).pop().map(|it| it.log_id());
+        known.or_else(|| self.state.applied().map(log_id))
     }
 }
 
@@ -176,8 +190,7 @@ impl RaftLogReader<Types> for LogReader {
     {
         let (start, end) = clip(&self.log, &range);
         // openraft's start needs only the ID of the first entry, whose loss may have been given up.
-        let is_first = (start, end) == (self.log.first_index(), start + 1);
-        let id = || Some(self.unread(start, end)).filter(|it| is_first && !it.is_empty());
+        let id = || Some(self.unread(start, end)).filter(|it| end == start + 1 && !it.is_empty());
         read(&self.log, start, end, None).or_else(|error| id().ok_or(error))
     }
 

@@ -88,7 +88,7 @@ async fn needs_seed(options: &GroupOptions, store: &Store) -> Option<String> {
 }
 
 /// Why damage in the log cannot be repaired: the others have trimmed the start of a hole, and this
-/// member has to apply the hole, to keep its end, or to read its log's first entry from it.
+/// member has to apply the hole or to keep its end.
 async fn beyond_repair(options: &GroupOptions, store: &Store) -> Option<String> {
     let _port = reserve(options.bind).await.ok()?;
     let answers = network(options, store.root()).survey_others().await;
@@ -97,8 +97,7 @@ async fn beyond_repair(options: &GroupOptions, store: &Store) -> Option<String> 
     let (trimmed_to, kept_from) = (firsts.clone().min()?, firsts.max()?);
     let holes = store.log.holes();
     let hole = holes.iter().find(|hole| {
-        let is_read = needs(store, hole) || hole.first_index == store.log.first_index();
-        hole.first_index < trimmed_to && (is_read || hole.next_index > kept_from)
+        hole.first_index < trimmed_to && (needs(store, hole) || hole.next_index > kept_from)
     })?;
     Some(trimmed_elsewhere(hole) + ". No action is needed")
 }

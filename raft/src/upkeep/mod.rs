@@ -2,7 +2,7 @@
 //! repair it, and watch the disk.
 
 mod disk;
-pub(crate) mod purge;
+mod purge;
 mod scrub;
 mod space;
 

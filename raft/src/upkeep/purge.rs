@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use raftmq_store::budget::WriteClass;
-use raftmq_store::{CommitLog, Error, LogId, Store};
+use raftmq_store::{CommitLog, LogId};
 use tokio::time::Instant;
 
 use super::Upkeep;
@@ -75,22 +75,14 @@ async fn due(upkeep: &Upkeep) -> io::Result<Option<LogId>> {
     if store.state.log_start() <= store.log.min_position() || held {
         return Ok(None);
     }
-    blocking(move || durably_trimmed(&store)).await
-}
-
-/// Saves the state, and returns the last trimmed entry that it no longer needs.
-fn durably_trimmed(store: &Store) -> Result<Option<LogId>, Error> {
-    let start = store.state.log_start();
-    store.persist_for_purge()?;
-    let start = start.min(store.state.persisted_position());
-    let upto = store.log.last_before(start)?;
-    Ok(upto.filter(|upto| store.state.persisted() >= Some(*upto)))
-}
-
-/// Purges while no Raft core runs. Returns whether that has removed a segment.
-pub(crate) fn before_start(store: &Store) -> bool {
-    let upto = durably_trimmed(store).ok().flatten();
-    upto.is_some_and(|upto| store.log.purge(upto.index).is_ok_and(|bytes| bytes > 0))
+    let look = move || {
+        let start = store.state.log_start();
+        store.persist_for_purge()?;
+        let start = start.min(store.state.persisted_position());
+        let upto = store.log.last_before(start)?;
+        Ok(upto.filter(|upto| store.state.persisted() >= Some(*upto)))
+    };
+    blocking(look).await
 }
 
 async fn purge(upkeep: &Upkeep, upto: LogId) {

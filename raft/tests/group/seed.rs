@@ -48,6 +48,12 @@ async fn caught_up(cluster: &mut Cluster) {
     cluster.assert_equal().await;
 }
 
+/// Waits until a member has purged the segments with its holes.
+async fn holes_purged(cluster: &Cluster, member: u64) {
+    let is_purged = || cluster.group(member).store().log.holes().is_empty();
+    until("the holes are purged", || is_purged().then_some(())).await;
+}
+
 /// A follower that is not the leader.
 async fn follower(cluster: &Cluster) -> u64 {
     let leader = cluster.leader().await;
@@ -323,7 +329,49 @@ async fn a_first_entry_can_be_given_up_between_its_trim_and_its_purge() {
     drop(store);
     cluster.start(0).await;
     cluster.store("after", 0, b"one more").await;
-    assert_eq!(cluster.group(0).store().log.holes(), []);
+    holes_purged(&cluster, 0).await;
+}
+
+/// Trims the first segment of a stopped member, and corrupts its end, so that it cannot be purged.
+fn trim_with_corrupt_end(store: &Store) {
+    store.state.adopt_trim(store.log.min_position() + SEGMENT);
+    store.state.persist().unwrap();
+    let last = store.log.last_before(store.state.log_start());
+    let last = last.unwrap().unwrap().index;
+    let last = store.log.read(last, last + 1, None).unwrap().remove(0);
+    let end = last.position + last.raw.len() as u64 - 1;
+    flip(store.root(), end / SEGMENT, end % SEGMENT);
+}
+
+/// No member can read the ID of its first entry, or purge the segment with it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_starts_whose_trimmed_segment_is_corrupt_at_both_ends() {
+    for (size, is_next_corrupt) in [(1, false), (1, true), (3, false)] {
+        let mut cluster = Cluster::started(&format!("ends{size}{is_next_corrupt}"), size).await;
+        cluster.fill(3 * SEGMENT).await;
+        cluster.settled().await;
+        for member in 0..size {
+            corrupt_first_entry(&mut cluster, member).await;
+        }
+        cluster.tune = |options| options.vote_despite_loss = true;
+        for member in 0..size {
+            let store = open_store(&cluster.options(member), cluster.folder(member)).await;
+            trim_with_corrupt_end(&store);
+            if is_next_corrupt {
+                let next = store.log.first_index_from(SEGMENT).unwrap();
+                for entry in store.log.read(next, next + 2, None).unwrap() {
+                    flip(store.root(), 1, entry.position - SEGMENT + 16);
+                }
+            }
+        }
+        cluster.start_all().await;
+        cluster.store("after", 0, b"one more").await;
+        // The next trim removes the corrupt segments.
+        cluster.trim(1).await;
+        for member in 0..size {
+            holes_purged(&cluster, member).await;
+        }
+    }
 }
 
 /// The Raft core reads the first entry at its start, although it was applied long ago.
@@ -339,20 +387,20 @@ async fn a_corrupt_first_entry_is_repaired_at_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_is_seeded_whose_corrupt_first_entry_the_others_have_trimmed() {
+async fn a_corrupt_first_entry_that_the_others_have_trimmed_is_skipped() {
     let mut cluster = trimmed("gone").await;
     cluster.trim(3).await;
     let member = follower(&cluster).await;
     corrupt_first_entry(&mut cluster, member).await;
     cluster.trim(1).await;
     cluster.start(member).await;
+    holes_purged(&cluster, member).await;
     caught_up(&mut cluster).await;
-    assert!(!said("gone", "the other members have already trimmed them").is_empty());
+    assert_eq!(said("gone", "fetched the log and state"), [""; 0]);
 }
 
-/// The member has opened its store by the time of the trim, so only its next start can seed it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_first_entry_that_is_trimmed_during_the_start_fails_only_that_start() {
+async fn a_trimmed_segment_that_is_corrupt_at_both_ends_is_skipped() {
     let mut cluster = trimmed("during").await;
     cluster.trim(3).await;
     let member = follower(&cluster).await;
@@ -360,24 +408,11 @@ async fn a_corrupt_first_entry_that_is_trimmed_during_the_start_fails_only_that_
     let options = cluster.options(member);
     let store = open_store(&options, cluster.folder(member)).await;
     cluster.trim(1).await;
-    store.state.adopt_trim(store.log.min_position() + SEGMENT);
-    // With a corrupt end, the trimmed segment cannot be purged either.
-    let last = store.log.last_before(store.state.log_start());
-    let last = last.unwrap().unwrap().index;
-    let last = store.log.read(last, last + 1, None).unwrap().remove(0);
-    let end = last.position + last.raw.len() as u64 - 1;
-    drop(last);
-    flip(&cluster.folder(member), end / SEGMENT, end % SEGMENT);
-    let echo = Echo {
-        member,
-        held: Mutex::default(),
-    };
-    let started = Group::start(options, store, Arc::new(echo)).await;
-    let error = started.err().expect("it has started").to_string();
-    assert!(error.ends_with("This happens at its next start"), "{error}");
+    trim_with_corrupt_end(&store);
+    drop(store);
     cluster.start(member).await;
+    holes_purged(&cluster, member).await;
     caught_up(&mut cluster).await;
-    assert_eq!(cluster.group(member).store().log.holes(), []);
 }
 
 /// A lost segment is trimmed elsewhere, but the follower has to apply its entries once more: it is

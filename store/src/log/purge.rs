@@ -148,6 +148,13 @@ impl CommitLog {
         }
     }
 
+    /// The index of the first entry in the segments that start at or after `position`.
+    pub fn first_index_from(&self, position: u64) -> Option<u64> {
+        let segments = self.shared().segments.read();
+        let mut later = segments.iter().filter(|it| it.start >= position);
+        later.find_map(|it| it.first_index())
+    }
+
     /// The segments, oldest first. Cheap: what was read once is remembered.
     ///
     /// # Errors
