@@ -68,7 +68,8 @@ class Child:
         self._changed = threading.Condition()
         self._at_end = False
         log.parent.mkdir(parents=True, exist_ok=True)
-        log.touch()
+        # Emptied here, so that a caller cannot take an earlier process's output for this one's.
+        log.write_bytes(b"")
         self._process = spawn(command, env, cwd) if isinstance(command, list) else command
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
