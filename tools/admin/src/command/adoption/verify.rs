@@ -229,14 +229,14 @@ impl Verifier<'_> {
             );
             let (old, new, first) = (old?.body.into_bytes(), new?, left.start);
             for ((original, copy), offset) in records(&old).zip(records(&new)).zip(&mut left) {
-                match difference(&original?, &copy?) {
-                    None => found.equal += 1,
-                    Some(part) => {
-                        found.changed += 1;
-                        found.example(format!(
-                            "{topic}/{id}: offset {offset} differs in its {part}"
-                        ));
-                    }
+                let fault = match original {
+                    Ok(it) => difference(&it, &copy?).map(|part| format!("differs in its {part}")),
+                    Err(error) => Some(format!("is malformed at the source: {error}")),
+                };
+                found.equal += u64::from(fault.is_none());
+                if let Some(fault) = fault {
+                    found.changed += 1;
+                    found.example(format!("{topic}/{id}: offset {offset} {fault}"));
                 }
             }
             ensure!(left.start > first, "offset {first} cannot be read");
