@@ -1,6 +1,7 @@
 """An adoption with a hurried operator, and with a source that changes, shrinks and dies."""
 
 import json
+import os
 import shutil
 import socket
 import time
@@ -86,17 +87,20 @@ def forget_the_setting(site: Site) -> None:
 
 
 def compare(site: Site) -> None:
-    """`--verify` finds a missing, a changed and an extra message."""
+    """`--verify` finds a missing, a changed, a malformed and an extra message."""
     site.adopt("--cancel")
     fill(site, "kept", "third")
     check(differences(site) == {"missing": 1}, "a missing message was not found")
     site.adopt("--to", "shadow")
     with open(site.old.folder / f"store-n0/commitlog/{0:020}", "r+b", buffering=0) as log:
         position = log.read().index(b"second")
-        for text in b"sec0nd", b"second":
-            log.seek(position)
-            log.write(text)
-            check(text == b"second" or differences(site) == {"changed": 1}, "a change was missed")
+        # The body's length precedes the body.
+        for text, fault in (b"\6sec0nd", "differs in its body"), (b"\5second", "is malformed"):
+            os.pwrite(log.fileno(), text, position - 1)
+            found = site.adopt("--verify", succeeds=False)
+            check(f"kept/0: offset 1 {fault}" in str(found), f"a change was missed: {found}")
+            check((found["changed"], found["equal"]) == (1, 4), f"the counts are wrong: {found}")
+        os.pwrite(log.fileno(), b"\6", position - 1)
     remoting.call(site.master_address(), DELETE_TOPIC, {"topic": "rewound"}, seconds=30)
     check(differences(site) == {"extra": 2}, "the extra messages were not found")
 
