@@ -120,8 +120,8 @@ class Ledger:
         self._before_forks: dict[str, frozenset[Message]] = {}
         # Broadcasting readers that have taken a new client ID since a fork.
         self._renamed: set[str] = set()
-        # Readers and topics for which the broker has an offset of 0 that the reader never updates.
-        self._left_at_start: set[tuple[str, str]] = set()
+        # Reader, topic and broker group of each offset of 0 that the reader never updates.
+        self._left_at_start: set[tuple[str, str, str]] = set()
         # How many prefixes the bucket may have.
         self.prefixes_allowed = 0
 
@@ -219,16 +219,20 @@ class Ledger:
         # The broker's record that such a reader has passed the earlier forks may be lost too.
         for reader in self._renamed:
             self.rewind(reader, (it for it in self.beyond_forks() if it in stored))
-        for reader, topic in self._left_at_start:
-            self.rewind(reader, (it for it in stored if it.topic == topic))
+        for reader, topic, where in self._left_at_start:
+            if where in ("", home):
+                self.rewind(reader, (it for it in stored if it.topic == topic))
         # A pending message may reach its queue after the fork, unless a reader had it before.
         read = {it for _, it in mark.done}
         before = frozenset(it for it in mark.certain if not it.pending or it in read)
         self._before_forks[home] = self._before_forks.get(home, before) & before
 
-    def left_at_start(self, reader: str, topic: str) -> None:
-        """A reset has given a reader that commits nothing the offset to which a fork returns it."""
-        self._left_at_start.add((reader, topic))
+    def left_at_start(self, reader: str, topic: str, home: str = "") -> None:
+        """A reader that commits nothing has been given an offset, to which a fork returns it.
+
+        Without `home`, that applies to every broker group.
+        """
+        self._left_at_start.add((reader, topic, home))
 
     def renamed(self, reader: str) -> None:
         """A broadcasting reader has a new client ID."""

@@ -178,6 +178,13 @@ class Checks(unittest.TestCase):
         self.receive("elsewhere")
         self.assert_found((Kind.REPLAYED, "billing"))
 
+    def test_an_offset_in_another_broker_group_excuses_no_replay(self):
+        self.ledger.left_at_start("billing", TOPIC, "one/other")
+        self.consume("before")
+        self.ledger.fork(HOME, self.ledger.mark(HOME))
+        self.receive("before")
+        self.assert_found((Kind.REPLAYED, "billing"))
+
     def test_only_a_fork_returns_a_reader_to_the_offset_of_a_reset(self):
         self.ledger.left_at_start("billing", TOPIC)
         self.consume("before")

@@ -34,6 +34,14 @@ def add_group(world: World, group: str) -> None:
     for topic in world.topics.values():
         if topic.cluster is cluster and topic.exists:
             world.refresh(topic)
+            _start_jobs(world, topic, group)
+
+
+def _start_jobs(world: World, topic: Topic, home: str) -> None:
+    """Known consumer groups get the offset 0 in new queues, even if they keep their own offsets."""
+    for consumer in world.consumers.values():
+        if consumer.kind == "external" and topic in consumer.topics:
+            world.ledger.left_at_start(consumer.id, topic.id, home)
 
 
 def _resize(world: World, topic: Topic, *options: object, interrupt: str = "no") -> None:
