@@ -39,6 +39,8 @@ pub struct Request {
     pub oneway: bool,
     /// From a Java client of version 4.9.8 in place of 5.3.3.
     pub old: bool,
+    /// From the Go client in place of Java's.
+    pub go: bool,
 }
 
 impl Request {
@@ -87,7 +89,7 @@ impl Request {
         let mut header = json!({
             "code": self.code,
             "flag": if self.oneway { 2 } else { 0 },
-            "language": "JAVA",
+            "language": if self.go { "GO" } else { "JAVA" },
             "opaque": opaque,
             "serializeTypeCurrentRPC": "JSON",
             "version": if self.old { 409 } else { 479 },
@@ -111,7 +113,7 @@ impl Request {
         let code = i16::try_from(self.code).expect("only 16-bit codes fit the binary header");
         let mut header = Vec::new();
         header.extend_from_slice(&code.to_be_bytes());
-        header.push(0); // Java
+        header.push(if self.go { 9 } else { 0 }); // The language.
         header.extend_from_slice(&409_i16.to_be_bytes());
         header.extend_from_slice(&opaque.to_be_bytes());
         header.extend_from_slice(&(if self.oneway { 2_i32 } else { 0 }).to_be_bytes());

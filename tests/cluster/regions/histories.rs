@@ -128,6 +128,7 @@ fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     ensure!(stale.commit(15)? == Some(12), "its commit has counted");
     ensure!(stale.pull(15)? == (21, 12) && stale.pull(12)? == (0, 20));
     ensure!(stale.commit(15)? == Some(15));
+    require_early_commits_ignored(cluster, member)?;
 
     // It restarts at its old offset once, before it has caught up.
     let mut broadcast = Consumer::join(cluster, member, "Broadcast", "old")?;
@@ -156,6 +157,39 @@ fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     ensure!(Consumer::join(cluster, member, "Broadcast", "old")?.pull(17)? == (0, 20));
     ensure!(Consumer::join(cluster, member, "Broadcast", "other")?.pull(17)? == (20, 10));
     ensure!(Consumer::join(cluster, member, "Job", "third run")?.pull(20)? == (19, 20));
+    Ok(())
+}
+
+/// Clients commit by a timer, so a commit may be the first request on a connection.
+fn require_early_commits_ignored(cluster: &Cluster, member: usize) -> Result<()> {
+    const EARLY: &str = "Unannounced";
+    let commit = |broker: &mut Connection, request: &Request| {
+        calls::call(broker, request)?;
+        calls::query_offset(broker, EARLY, TOPIC, 0)
+    };
+    let of_rust = |offset| calls::update_offset_request(EARLY, TOPIC, 0, offset);
+    let of_tool = |offset| of_rust(offset).without("isProgress");
+    // The Go client does not wait for the response, but sets no one-way flag.
+    let of_go = |offset| Request {
+        go: true,
+        ..of_tool(offset)
+    };
+    let tool = &mut connect(cluster, member)?;
+    calls::call(tool, &calls::group_request(EARLY, 16))?;
+    ensure!(commit(tool, &of_tool(8))? == Some(8));
+    for request in [of_go(15), of_rust(15)] {
+        let mut stale = Consumer(connect(cluster, member)?, EARLY);
+        let stored = commit(&mut stale.0, &request)?;
+        ensure!(stored == Some(8), "this has counted: {request:?}");
+        ensure!(stale.pull(15)? == (21, 8));
+    }
+
+    // Without any heartbeat, a pull or a lookup proves an offset.
+    let mut reader = Consumer(connect(cluster, member)?, EARLY);
+    ensure!(reader.pull(8)? == (0, 20) && commit(&mut reader.0, &of_go(15))? == Some(15));
+    let skipper = &mut connect(cluster, member)?;
+    let end = calls::max_offset(skipper, TOPIC, 0)?;
+    ensure!(commit(skipper, &of_rust(end))? == Some(20));
     Ok(())
 }
 

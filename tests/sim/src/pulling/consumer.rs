@@ -218,7 +218,11 @@ impl Consumer<'_> {
                 is_saved
             }
             Kind::OneWay => {
-                commit.mark_oneway();
+                // The Go client does not wait for the response either, but sets no one-way flag.
+                match self.process.number % 2 {
+                    0 => commit.language = LanguageCode::GO,
+                    _ => commit.mark_oneway(),
+                }
                 drop(self.process.send(self.process.route().await, commit));
                 false
             }

@@ -62,7 +62,7 @@ pub struct Scenario {
 pub enum Kind {
     /// In the broker, and it waits for each commit. A new group starts at the end of a queue.
     Confirming,
-    /// In the broker, as Java's push consumer does: in pulls and in one-way requests.
+    /// In the broker, as Java's and Go's push consumers do: in pulls and in one-way requests.
     OneWay,
     /// In a file. Its client ID survives a restart.
     Broadcasting,

@@ -75,9 +75,9 @@ impl Offsets {
             return pending;
         };
         let key = OffsetKey::new(&commit.consumer_group, &commit.topic, commit.queue_id);
-        // A client that waits for the response without having sent a heartbeat is a tool.
-        let id = pending.request.ext_fields.get(CLIENT_FIELD);
-        let origin = match id.is_some_and(|id| !id.is_empty() || pending.request.is_oneway()) {
+        // A consumer's commit may reach a new leader before its first heartbeat and pull do.
+        let is_from_client = pending.request.ext_fields.get(CLIENT_FIELD).is_some();
+        let origin = match is_from_client && sender_of(&pending.request) != Sender::Tool {
             true => self.origin_of_commit(&pending, &key, commit.commit_offset),
             false => Origin::Here,
         };

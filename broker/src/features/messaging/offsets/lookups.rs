@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use raftmq_proto::frame::RemotingCommand;
 
 use super::Offsets;
+use super::pending_offsets::OffsetKey;
 use crate::base::request::Outcome;
 
 /// About 16 MiB with the longest names. Beyond this, all lookups are forgotten.
@@ -44,14 +45,8 @@ impl Offsets {
         outcome
     }
 
-    pub(super) fn has_looked_up(
-        &self,
-        address: SocketAddr,
-        topic: &str,
-        queue_id: i32,
-        offset: i64,
-    ) -> bool {
-        let key = (address, topic.to_owned(), queue_id);
+    pub(super) fn has_looked_up(&self, address: SocketAddr, key: &OffsetKey, offset: i64) -> bool {
+        let key = (address, key.topic.to_string(), key.queue_id);
         self.lookups.lock().get(&key) == Some(&offset)
     }
 }

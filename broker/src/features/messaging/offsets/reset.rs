@@ -87,8 +87,7 @@ impl Offsets {
         let reason = (self.stored(&key)).map_or(Reason::TopicDeleted, |_| Reason::Reset);
         let is_exempt = request.is_none_or(|it| {
             reason == Reason::TopicDeleted
-                && (offset == 0
-                    || self.has_looked_up(it.client(), &key.topic, key.queue_id, offset))
+                && (offset == 0 || self.has_looked_up(it.client(), &key, offset))
         });
         let arrived = request.map_or_else(Instant::now, PendingRequest::arrived);
         let comes =

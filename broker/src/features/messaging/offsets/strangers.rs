@@ -201,7 +201,10 @@ impl Offsets {
         offset: i64,
     ) -> Origin {
         let consumer = self.consumer(pending, queue, offset);
-        let consumer = consumer.filter(|_| !skips(Safeguard::ForeignCommits));
+        // A program that skips a backlog commits what it has looked up, and never pulls there.
+        let has_chosen =
+            |it: &Consumer<'_>| it.id.is_none() && self.has_looked_up(it.address, queue, offset);
+        let consumer = consumer.filter(|it| !has_chosen(it) && !skips(Safeguard::ForeignCommits));
         consumer.map_or(Origin::Here, |it| self.origin(&it))
     }
 
@@ -216,7 +219,7 @@ impl Offsets {
         let mut facts = Pull {
             origin,
             has_id: consumer.id.is_some(),
-            looked_up: self.has_looked_up(consumer.address, &queue.topic, queue.queue_id, offset)
+            looked_up: self.has_looked_up(consumer.address, &queue, offset)
                 || skips(Safeguard::ForeignPulls),
             ..self.facts(pull)
         };
