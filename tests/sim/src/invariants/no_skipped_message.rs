@@ -64,9 +64,14 @@ fn check_queue(
         let is_gone = (message.removed_at).is_some_and(|it| it <= passed_at || ledger.is_cut);
         // The same era has delivered another message here, so it has never committed this one. A
         // takeover has kept it from a member that was cut off.
-        let was_overwritten = account.eras.get(&(offset as i64)) == Some(&message.era);
-        if !(is_waived || (ledger.has_forked && was_overwritten) || (is_gone && is_reported)) {
-            let kind = CONSUMERS[reader.consumer];
+        let delivered_in = account.eras.get(&(offset as i64));
+        let was_overwritten = delivered_in == Some(&message.era);
+        // A known limit: a later era has delivered another message here, and has then lost to a
+        // takeover by the other region. That region knows only its own fork.
+        let kind = CONSUMERS[reader.consumer];
+        let has_read_rival = !kind.commits() && delivered_in > Some(&message.era);
+        let is_displaced = ledger.has_forked && (was_overwritten || has_read_rival);
+        if !(is_waived || is_displaced || (is_gone && is_reported)) {
             return violation!(
                 "no_skipped_message",
                 "{reader:?} ({kind:?}) has skipped message {number} at offset {offset}"
