@@ -7,6 +7,7 @@ from ..remoting import LOGIN
 from ..sites import Cluster
 from ..world import World
 from .links import reset_link
+from .scaling import resize_topic
 
 RETENTION_KEYS = re.compile(
     r"fileReservedTime|tieredStoreFileReservedTime|diskSpace\w+Ratio|transactionCheckMax"
@@ -37,6 +38,8 @@ def apply_remedy(world: World, cluster: Cluster, problem: dict[str, Any]) -> Non
     match problem["id"]:
         case "group_absent" if not group:
             world.admin(cluster, "forgetBrokerGroup", "-g", values["group"])
+        case "layouts_differ":
+            resize_topic(world, world.topic(f"{cluster.name}/{values['topic']}"), "-w", 3)
         case "link_diverged":
             reset_link(world, cluster.name)
         case "link_fails":

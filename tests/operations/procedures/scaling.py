@@ -44,7 +44,7 @@ def _start_jobs(world: World, topic: Topic, home: str) -> None:
             world.ledger.left_at_start(consumer.id, topic.id, home)
 
 
-def _resize(world: World, topic: Topic, *options: object, interrupt: str = "no") -> None:
+def resize_topic(world: World, topic: Topic, *options: object, interrupt: str = "no") -> None:
     """A resize that does not finish in time continues, and is repeated at the end."""
     topic.resized = True
     earlier, topic.resize = topic.resize, options
@@ -61,7 +61,7 @@ def _resize(world: World, topic: Topic, *options: object, interrupt: str = "no")
 
 @procedure(Role.ACTION, "add-group", topic=topics, queues=("3", "1"), interrupt=INTERRUPTS)
 def resize(world: World, topic: str, queues: str, interrupt: str) -> None:
-    _resize(world, world.topic(topic), "-w", queues, interrupt=interrupt)
+    resize_topic(world, world.topic(topic), "-w", queues, interrupt=interrupt)
 
 
 def _move_keys_away(world: World, group: BrokerGroup) -> None:
@@ -69,7 +69,7 @@ def _move_keys_away(world: World, group: BrokerGroup) -> None:
         if topic.cluster is not group.cluster or not topic.exists or group.name not in topic.homes:
             continue
         if topic.type == "FIFO":
-            _resize(world, topic, "--without", group.name)
+            resize_topic(world, topic, "--without", group.name)
         elif topic.type == "LITE" and len(topic.homes) > 1:
             where = "-b", group.leader().address, "-t", topic.name
             world.admin(group.cluster, "updateTopicPerm", *where, "-p", 4)
@@ -141,4 +141,4 @@ def finish_resizes(world: World) -> None:
         if topic.exists and topic.resize:
             readers = [it for it in world.consumers.values() if topic in it.topics]
             names = ",".join(it.name for it in readers if it.kind == "external")
-            _resize(world, topic, *topic.resize, *(["--unordered", names] if names else []))
+            resize_topic(world, topic, *topic.resize, *(["--unordered", names] if names else []))
