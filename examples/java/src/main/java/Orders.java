@@ -18,7 +18,13 @@ public class Orders {
         producer.setNamesrvAddr(nameserver);
         producer.start();
         Message order = new Message("orders", "hello from Java".getBytes(UTF_8));
-        String id = producer.send(order).getMsgId();
+        String id;
+        try {
+            id = producer.send(order).getMsgId();
+        } finally {
+            // The producer's threads would keep the program from exiting after a failed send.
+            producer.shutdown();
+        }
         System.out.println("sent " + id);
 
         CountDownLatch arrived = new CountDownLatch(1);
@@ -42,6 +48,5 @@ public class Orders {
 
         arrived.await();
         consumer.shutdown();
-        producer.shutdown();
     }
 }
