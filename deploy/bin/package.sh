@@ -29,9 +29,10 @@ VERSION="$(sed -n 's/^version = "\(.*\)"/\1/p' "$PROJECT/Cargo.toml" | head -1)"
 WORK="$(mktemp -d)"
 trap 'rm -rf "$WORK"' EXIT
 umask 022
-# Every file has the time of the commit, so that two builds give the same archive.
+# Every file has the time of the commit, so that two builds give the same archive. The variable is
+# not exported: cargo would compile the crates with C code again, and all that depend on them.
 COMMIT="$(git -C "$PROJECT" log -1 --format='%H %ct' 2> /dev/null || echo "unknown 0")"
-export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-${COMMIT#* }}"
+SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-${COMMIT#* }}"
 
 # archive DIRECTORY COMPRESSOR: writes a directory of $WORK as a tarball into $TO.
 archive() {
@@ -93,7 +94,8 @@ package() {
     archive "$NAME-symbols" "gzip -1"
     cp "$ROOT/lib/raftmq" "$TO/raftmq-try-$VERSION-$ARCH"
     cp "$ROOT"/THIRD-PARTY-* "$TO"
-    "$PROJECT/deploy/package/system.sh" "$ROOT" "$VERSION" "$ARCH" "$TO"
+    SOURCE_DATE_EPOCH="$SOURCE_DATE_EPOCH" \
+        "$PROJECT/deploy/package/system.sh" "$ROOT" "$VERSION" "$ARCH" "$TO"
 }
 
 if $PORTABLE && [ -z "${RAFTMQ_BIN_DIR:-}" ]; then
