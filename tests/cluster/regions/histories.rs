@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls;
+use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::disk::wipe;
 use raftmq_tests::pending::Pending;
 use raftmq_tests::segments::require_identical;
-use raftmq_tests::standby::wait_lag;
-use raftmq_tests::wait::wait_ok;
+use raftmq_tests::standby::{self, wait_lag};
+use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 
 const DELETE_TOPIC_IN_BROKER: i32 = 215;
@@ -150,7 +151,7 @@ fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     ensure!(Consumer::join(cluster, member, "Job", "second run")?.pull(20)? == (19, 20));
 
     // Visits are saved every 100 ms. The next leader then redirects only those who have not come.
-    raftmq_tests::wait::pause(5 * STEP);
+    pause(5 * STEP);
     cluster.terminate(member, WITHIN)?;
     cluster.start_member(member)?;
     cluster.wait_serving()?;
@@ -206,6 +207,60 @@ fn consumers_from_before_a_takeover_skip_nothing() -> Result<()> {
     lose_standby(&mut cluster)?;
     take_over(&mut cluster)?;
     require_no_skips(&mut cluster, WEST)?;
+    cluster.kill_all();
+    cluster.passed()
+}
+
+/// Takes over with the only running member. Returns the time of its last message as an operator
+/// computes it from the output, which is early by the time that the tool takes to start.
+fn take_over_alone(cluster: &mut Cluster, member: usize) -> Result<i64> {
+    cluster.start_member(member)?;
+    let stored_ms = wait_ok("the takeover", WITHIN, STEP, || {
+        let (now_ms, words) = (wall_ms(), ["takeover", "--minority", "--confirm", "--json"]);
+        let said: serde_json::Value = serde_json::from_str(&storetool(cluster, member, &words)?)?;
+        let age_ms = said["plan"]["lastMessageAgeMs"].as_i64();
+        Ok(now_ms - age_ms.with_context(|| format!("no last message in {said}"))?)
+    })?;
+    cluster.wait_member(member)?;
+    Ok(stored_ms)
+}
+
+/// The west is the primary here, because the member with the higher ID wins when the regions meet.
+/// They share the offsets below 10, and the west's own fork is at 15.
+#[test]
+fn after_takeovers_in_both_regions_a_reset_returns_what_a_job_has_skipped() -> Result<()> {
+    let mut cluster = Cluster::start(Options::single().with("regionId", "east"))?;
+    cluster.create_topic(TOPIC, 1)?;
+    standby::add_behind(&mut cluster, |it, index| Ok(it.raft_address(index)))?;
+    cluster.admin(&["switchRegion", "-g", GROUP, "-r", "west", "-w", "0"])?;
+    let west = cluster.wait_leader()?;
+    send(&cluster, west, 10)?;
+    require_identical(&mut cluster)?;
+    cluster.kill(EAST)?;
+    // A reset to the west's last message must not reach the shared ones by chance.
+    send(&cluster, west, 1)?;
+    pause(10 * STEP);
+    send(&cluster, west, 4)?;
+    cluster.kill_all();
+    let west_ms = take_over_alone(&mut cluster, west)?;
+    send(&cluster, west, 10)?;
+    cluster.kill(west)?;
+
+    let east_ms = take_over_alone(&mut cluster, EAST)?;
+    send(&cluster, EAST, 10)?;
+    ensure!(Consumer::join(&cluster, EAST, "Job", "first run")?.pull(0)? == (0, 20));
+    cluster.start_member(west)?;
+    cluster.wait_said(EAST, "this member is fenced")?;
+    cluster.wait_member(west)?;
+
+    // The known limit: the job has never seen the west's offsets 10 to 14.
+    let mut job = Consumer::join(&cluster, west, "Job", "second run")?;
+    ensure!(job.pull(20)? == (20, 15) && job.pull(15)? == (0, 25));
+    let before = (east_ms.min(west_ms) - 1).to_string();
+    cluster.admin(&["resetOffsetByTime", "-g", "Job", "-t", TOPIC, "-s", &before])?;
+    let (code, next) = job.pull(25)?;
+    ensure!(code == 21 && next <= 10, "code {code}, next offset {next}");
+    ensure!(job.pull(next)? == (0, 25));
     cluster.kill_all();
     cluster.passed()
 }
