@@ -150,6 +150,8 @@ fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     ensure!(job.pull(15)? == (20, 10) && job.pull(10)? == (0, 20) && job.pull(20)? == (19, 20));
     ensure!(Consumer::join(cluster, member, "Job", "second run")?.pull(20)? == (19, 20));
 
+    require_returns_survive_reconnections(cluster, member)?;
+
     // Visits are saved every 100 ms. The next leader then redirects only those who have not come.
     pause(5 * STEP);
     cluster.terminate(member, WITHIN)?;
@@ -158,6 +160,42 @@ fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     ensure!(Consumer::join(cluster, member, "Broadcast", "old")?.pull(17)? == (0, 20));
     ensure!(Consumer::join(cluster, member, "Broadcast", "other")?.pull(17)? == (20, 10));
     ensure!(Consumer::join(cluster, member, "Job", "third run")?.pull(20)? == (19, 20));
+    let mut returning = Consumer::join(cluster, member, "Broadcast", "reconnects")?;
+    ensure!(returning.pull(10)? == (0, 20));
+    ensure!(Consumer::join(cluster, member, "Broadcast", "reconnects")?.pull(15)? == (20, 10));
+    Ok(())
+}
+
+/// A consumer that was moved back from 15 keeps that offset for a restart until it is there again,
+/// however often it reconnects. Each `join` is a new connection.
+fn require_returns_survive_reconnections(cluster: &Cluster, member: usize) -> Result<()> {
+    let join = |group, id| Consumer::join(cluster, member, group, id);
+    ensure!(join("Broadcast", "reconnects")?.pull(15)? == (20, 10));
+    ensure!(join("Broadcast", "reconnects")?.pull(10)? == (0, 20));
+    let mut midway = join("Broadcast", "reconnects")?;
+    ensure!(midway.pull(12)? == (20, 10) && midway.pull(10)? == (0, 20));
+    ensure!(midway.pull(12)? == (0, 20));
+    ensure!(join("Broadcast", "reconnects")?.pull(15)? == (20, 10));
+
+    // A job's pull may precede the heartbeat of its new connection.
+    let mut first = join("Checkpoints", "first run")?;
+    ensure!(first.pull(15)? == (20, 10));
+    ensure!(Consumer(connect(cluster, member)?, "Checkpoints").pull(10)? == (0, 20));
+    ensure!(join("Checkpoints", "first run")?.pull(10)? == (0, 20));
+    ensure!(join("Checkpoints", "second run")?.pull(15)? == (20, 10));
+    // A run that starts lower has replaced the checkpoint, so the job need not reach 15.
+    ensure!(join("Checkpoints", "third run")?.pull(10)? == (0, 20));
+    ensure!(join("Checkpoints", "fourth run")?.pull(12)? == (0, 20));
+
+    let tool = &mut connect(cluster, member)?;
+    calls::call(tool, &calls::group_request("Committing", 16))?;
+    let at_8 = calls::update_offset_request("Committing", TOPIC, 0, 8);
+    calls::call(tool, &at_8.without("isProgress"))?;
+    ensure!(join("Committing", "reconnects")?.pull(15)? == (21, 8));
+    let mut second = join("Committing", "reconnects")?;
+    let few = calls::pull_request("Committing", TOPIC, 0, 8, Duration::ZERO).with("maxMsgNums", 2);
+    ensure!(calls::pulled(calls::call(&mut second.0, &few)?)?.next == 10);
+    ensure!(second.commit(15)? == Some(8), "its old offset has counted");
     Ok(())
 }
 

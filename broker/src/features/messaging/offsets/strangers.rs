@@ -1,9 +1,9 @@
 //! Finds out which consumers may come from another history: see [`Origin`].
 //!
 //! A [`Visit`] records that a consumer's offset is of this history. It is replicated, so that a
-//! failover redirects no consumer again. Losing one only repeats messages. Consumers that share a
-//! queue and store its offset themselves have one for their whole group, because each restart
-//! changes their client ID.
+//! failover redirects no consumer again. That of a client ID also passes the old offset of a
+//! returning consumer on to its next connection. Consumers that share a queue and store its offset
+//! themselves have one for their whole group, because each restart changes their client ID.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -65,7 +65,7 @@ struct Consumer<'a> {
     id: Option<String>,
     /// The first fork that it has not come back from.
     fork: Option<u64>,
-    /// The visit of its connection.
+    /// The visit of its connection, with the old offset of its client ID if that is higher.
     visit: Visit,
 }
 
@@ -164,11 +164,11 @@ impl Offsets {
             fork: None,
             visit: Visit::default(),
         };
-        let since = consumer
-            .client_key()
-            .map_or(0, |key| self.visit(&key).since);
+        let known = consumer.client_key().map(|key| self.visit(&key));
+        let Visit { since, stale } = known.unwrap_or_default();
         self.fork_after(since, queue, offset)?;
         consumer.visit = self.visit(&consumer.connection_key());
+        consumer.visit.stale = consumer.visit.stale.max(stale);
         consumer.fork = self.fork_after(since.max(consumer.visit.since), queue, offset);
         Some(consumer)
     }
@@ -236,10 +236,14 @@ impl Offsets {
             return Ok(verdict);
         }
         let visit = (consumer.visit).after(&facts, verdict, self.cx.state().applied_position());
-        if verdict == Verdict::Serve && visit.stale == 0 {
-            let of_group = (facts.caller == Caller::Clustering).then(|| consumer.group_key());
-            for key in consumer.client_key().into_iter().chain(of_group) {
-                self.note_visit(key, visit);
+        if let Some((known, key)) = consumer.client_key().map(|key| (self.visit(&key), key)) {
+            let is_back = visit.stale == 0;
+            if is_back && facts.caller == Caller::Clustering {
+                self.note_visit(consumer.group_key(), visit);
+            }
+            if is_back || visit.stale > known.stale {
+                let since = if is_back { visit.since } else { known.since };
+                self.note_visit(key, Visit { since, ..visit });
             }
         }
         if visit != consumer.visit {
