@@ -13,7 +13,7 @@ use raftmq_tests::disk::wipe;
 use raftmq_tests::pending::Pending;
 use raftmq_tests::segments::require_identical;
 use raftmq_tests::standby::{self, wait_lag};
-use raftmq_tests::wait::{pause, wait_ok};
+use raftmq_tests::wait::{pause, wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 
 const DELETE_TOPIC_IN_BROKER: i32 = 215;
@@ -328,6 +328,38 @@ fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
     cluster.start_all()?;
     cluster.wait_serving()?;
     require_no_skips(&mut cluster, EAST)?;
+    cluster.kill_all();
+    cluster.passed()
+}
+
+/// The leader confirms its leadership before it moves a consumer, and that fails here.
+#[test]
+fn a_leader_that_loses_its_quorum_serves_no_offset_from_before_a_fork() -> Result<()> {
+    let mut cluster = Cluster::start(Options::default())?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, 0, 10)?;
+    let broker = &mut connect(&cluster, 0)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    require_identical(&mut cluster)?;
+    cluster.kill_all();
+    for member in &cluster.members {
+        fs::remove_file(member.store.join("vote"))?;
+    }
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    let leader = cluster.wait_leader()?;
+    send(&cluster, leader, 10)?;
+    let mut stale = Consumer::join(&cluster, leader, "Shared", "stale")?;
+    ensure!(stale.pull(15)? == (21, 8));
+
+    cluster.kill((leader + 1) % 3)?;
+    cluster.kill((leader + 2) % 3)?;
+    let last = wait_for("a final response", WITHIN, Duration::ZERO, || {
+        Some(stale.pull(15)).filter(|it| !matches!(it, Ok((21, 8) | (20, 15))))
+    })?;
+    let last = format!("{last:?}");
+    ensure!(last.contains("only the leader can check"), "{last}");
     cluster.kill_all();
     cluster.passed()
 }

@@ -43,13 +43,13 @@ impl PullProcessor {
         None
     }
 
-    /// Responds with `PULL_OFFSET_MOVED`, if this member still leads.
-    fn move_to(self: &Arc<Self>, mut pull: Pull, next: i64, reason: Reason) {
+    /// Responds with `PULL_OFFSET_MOVED` if this member still leads. It never serves the offset.
+    fn move_to(self: &Arc<Self>, pull: Pull, next: i64, reason: Reason) {
         let processor = Arc::clone(self);
         self.cx.runtime.spawn(async move {
             if processor.cx.group.confirm_leadership().await.is_err() {
-                pull.role = Role::Follower;
-                return processor.read_again(pull, false);
+                let again = pull_again(pull.header.queue_offset, "this member no longer leads");
+                return pull.pending.answer(again);
             }
             processor
                 .offsets
