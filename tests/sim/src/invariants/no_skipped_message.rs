@@ -71,7 +71,11 @@ fn check_queue(
         let kind = CONSUMERS[reader.consumer];
         let has_read_rival = !kind.commits() && delivered_in > Some(&message.era);
         let is_displaced = ledger.has_forked && (was_overwritten || has_read_rival);
-        if !(is_waived || is_displaced || (is_gone && is_reported)) {
+        // It has read the source's message at this offset, and retention has deleted the group's
+        // before it came. The cut went with it, so the broker cannot know that there were two.
+        let was_gone_before = delivered_in.is_some()
+            && (message.removed_at).is_some_and(|it| Some(it) <= account.left_source);
+        if !(is_waived || is_displaced || was_gone_before || (is_gone && is_reported)) {
             return violation!(
                 "no_skipped_message",
                 "{reader:?} ({kind:?}) has skipped message {number} at offset {offset}"

@@ -54,6 +54,9 @@ pub struct Account {
     precedes_queue: bool,
     /// The process that last received messages, and from which member in which term.
     pub served: Option<(u16, Route)>,
+    /// When the group first responded to it after an adopted broker had.
+    pub left_source: Option<Nanos>,
+    is_at_source: bool,
     /// The term and the offset at which its last pull found no message.
     idle: Option<(u64, i64)>,
 }
@@ -199,6 +202,10 @@ impl Ledger {
         let (process, member, messages) = (pull.process, pull.route.member, &pull.messages);
         tracing::debug!(?reader, process, member, offset, next, ?messages, "pulled");
         let account = self.account(reader);
+        let is_at_source = pull.route == Route::SOURCE;
+        if std::mem::replace(&mut account.is_at_source, is_at_source) && !is_at_source {
+            account.left_source = Some(os::now());
+        }
         for (at, number) in (offset..).zip(messages) {
             account.eras.entry(at).or_insert(era_of(term));
             account.received.entry(*number).or_insert(os::now());
