@@ -320,14 +320,52 @@ fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
 }
 
 /// Without its vote file, a member knows that its store may lack entries.
-#[test]
-fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
+fn forked() -> Result<Cluster> {
     let mut cluster = partly_consumed()?;
     cluster.kill_all();
     fs::remove_file(cluster.members[EAST].store.join("vote"))?;
     cluster.start_all()?;
     cluster.wait_serving()?;
+    Ok(cluster)
+}
+
+#[test]
+fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
+    let mut cluster = forked()?;
     require_no_skips(&mut cluster, EAST)?;
+    cluster.kill_all();
+    cluster.passed()
+}
+
+#[test]
+fn a_return_survives_the_death_of_the_leader_that_began_it() -> Result<()> {
+    let mut cluster = forked()?;
+    send(&cluster, EAST, 10)?;
+    let join = |cluster: &Cluster| Consumer::join(cluster, EAST, "Broadcast", "old");
+    ensure!(join(&cluster)?.pull(15)? == (20, 10));
+    cluster.kill_all();
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    ensure!(join(&cluster)?.pull(10)? == (0, 20));
+    let restarted = join(&cluster)?.pull(15)?;
+    ensure!(restarted == (20, 10), "{restarted:?}");
+    cluster.kill_all();
+    cluster.passed()
+}
+
+#[test]
+fn a_return_survives_a_connection_without_a_heartbeat() -> Result<()> {
+    let mut cluster = forked()?;
+    send(&cluster, EAST, 10)?;
+    ensure!(Consumer::join(&cluster, EAST, "Shared", "old")?.pull(15)? == (21, 8));
+    let mut second = Consumer(connect(&cluster, EAST)?, "Shared");
+    let few = calls::pull_request("Shared", TOPIC, 0, 8, Duration::ZERO).with("maxMsgNums", 2);
+    ensure!(calls::pulled(calls::call(&mut second.0, &few)?)?.next == 10);
+    let stored = second.commit(15)?;
+    ensure!(stored == Some(8), "{stored:?}");
+    // Its progress counts, and so does the old offset once it has pulled there.
+    ensure!(second.commit(10)? == Some(10) && second.pull(10)? == (0, 20));
+    ensure!(second.pull(15)? == (0, 20) && second.commit(15)? == Some(15));
     cluster.kill_all();
     cluster.passed()
 }

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 use super::pending_offsets::OffsetKey;
 use super::reset::DELETES_PER_ENTRY;
-use super::{Offsets, Pulling};
+use super::{Offsets, Pulling, SAVED_WITHIN};
 use crate::base::request::{PendingRequest, Refusal, wire};
 use crate::base::tables::Table;
 use crate::features::cluster::{forks, overlaps};
@@ -48,6 +48,8 @@ pub(super) struct Strangers {
     /// A fork was recorded during a leadership.
     forked: Notify,
     unsaved: Mutex<HashMap<String, Visit>>,
+    /// Held during a save, so that the redirects of many consumers share one entry.
+    saving: tokio::sync::Mutex<()>,
 }
 
 impl Strangers {
@@ -168,7 +170,9 @@ impl Offsets {
         let Visit { since, stale } = known.unwrap_or_default();
         self.fork_after(since, queue, offset)?;
         consumer.visit = self.visit(&consumer.connection_key());
-        consumer.visit.stale = consumer.visit.stale.max(stale);
+        // Before its heartbeat, only the old offset itself shows that a connection is returning.
+        let is_old = known.is_none() && self.visit(&consumer.group_key()).stale == offset;
+        consumer.visit.stale = (consumer.visit.stale).max(if is_old { offset } else { stale });
         consumer.fork = self.fork_after(since.max(consumer.visit.since), queue, offset);
         Some(consumer)
     }
@@ -236,11 +240,10 @@ impl Offsets {
             return Ok(verdict);
         }
         let visit = (consumer.visit).after(&facts, verdict, self.cx.state().applied_position());
-        if let Some((known, key)) = consumer.client_key().map(|key| (self.visit(&key), key)) {
-            let is_back = visit.stale == 0;
-            if is_back && facts.caller == Caller::Clustering {
-                self.note_visit(consumer.group_key(), visit);
-            }
+        let shares = facts.has_id && facts.caller == Caller::Clustering;
+        let of_group = shares.then(|| consumer.group_key());
+        for key in consumer.client_key().into_iter().chain(of_group) {
+            let (known, is_back) = (self.visit(&key), visit.stale == 0);
             if is_back || visit.stale > known.stale {
                 let since = if is_back { visit.since } else { known.since };
                 self.note_visit(key, Visit { since, ..visit });
@@ -276,8 +279,16 @@ impl Offsets {
         }
     }
 
+    /// Saves the visits, so that the next leader knows consumers' old offsets. False on a timeout.
+    pub(crate) async fn flush_visits(&self) -> bool {
+        let term = self.cx.state().applied().map_or(0, |it| it.term);
+        let flush = async { while self.save_visits(term).await == DELETES_PER_ENTRY {} };
+        tokio::time::timeout(SAVED_WITHIN, flush).await.is_ok()
+    }
+
     /// Returns how many were saved.
     async fn save_visits(&self, term: u64) -> usize {
+        let _turn = self.strangers.saving.lock().await;
         let batch: Vec<_> = {
             let unsaved = self.strangers.unsaved.lock();
             let batch = unsaved.iter().take(DELETES_PER_ENTRY);

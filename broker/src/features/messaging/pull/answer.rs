@@ -33,27 +33,27 @@ impl PullProcessor {
         match verdict {
             Verdict::Serve | Verdict::ServeUntil(_) | Verdict::AskLeader => return Some(pull),
             Verdict::Retry(remark) => pull.pending.refuse(Refusal::busy(remark)),
-            Verdict::Move(next, reason) => self.move_to(pull, next, reason),
-            Verdict::Continue(next, reason) => {
-                self.offsets
-                    .note_redirect(pull.position(false), next, reason);
-                pull.pending.answer(pull_again(next, "OFFSET_RESET"));
-            }
+            Verdict::Move(next, reason) => self.redirect(pull, next, reason, true),
+            Verdict::Continue(next, reason) => self.redirect(pull, next, reason, false),
         }
         None
     }
 
-    /// Responds with `PULL_OFFSET_MOVED` if this member still leads. It never serves the offset.
-    fn move_to(self: &Arc<Self>, pull: Pull, next: i64, reason: Reason) {
+    /// Sends the consumer to `next` if this member still leads. It never serves the old offset.
+    fn redirect(self: &Arc<Self>, pull: Pull, next: i64, reason: Reason, is_move: bool) {
         let processor = Arc::clone(self);
         self.cx.runtime.spawn(async move {
-            if processor.cx.group.confirm_leadership().await.is_err() {
-                let again = pull_again(pull.header.queue_offset, "this member no longer leads");
+            let is_late = reason == Reason::Fork && !processor.offsets.flush_visits().await;
+            if is_late || processor.cx.group.confirm_leadership().await.is_err() {
+                let again = pull_again(pull.header.queue_offset, "no quorum has confirmed this");
                 return pull.pending.answer(again);
             }
             processor
                 .offsets
                 .note_redirect(pull.position(false), next, reason);
+            if !is_move {
+                return pull.pending.answer(pull_again(next, "OFFSET_RESET"));
+            }
             let bounds = queues::bounds(processor.cx.state(), &pull.topic, pull.header.queue_id);
             let header = pull.response_header(MASTER_ID, next, bounds.min, bounds.max);
             let remark = Some("OFFSET_RESET".to_owned());
