@@ -88,6 +88,11 @@ impl Refusal {
         }
     }
 
+    /// For a request that may be repeated at the next leader.
+    pub(crate) fn deposed() -> Refusal {
+        Refusal::not_leader("this member is no longer the leader")
+    }
+
     /// A fault of the broker, or bad input for which there is no better code.
     pub(crate) fn error(remark: impl Display) -> Refusal {
         Refusal::new(response::SYSTEM_ERROR, remark.to_string())

@@ -114,6 +114,12 @@ impl Context {
         *self.group.role().borrow()
     }
 
+    /// The term in which this member serves as the leader.
+    pub(crate) fn serving_term(&self) -> Result<u64, Refusal> {
+        let Role { serving, term, .. } = self.role();
+        serving.then_some(term).ok_or_else(Refusal::deposed)
+    }
+
     /// The group's time, in ms since 1970.
     pub(crate) fn now_ms(&self) -> i64 {
         self.group.clock().now_ms()

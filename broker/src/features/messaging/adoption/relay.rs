@@ -205,20 +205,18 @@ impl Pass {
     pub(crate) async fn relay(&self, request: &RemotingCommand) -> Outcome {
         let client = &self.term.adoption.requests;
         let response = self.term.relay(client, request, Duration::ZERO).await?;
-        let deposed = || Refusal::unknown("the leader has changed");
-        self.still_leads()
-            .await
-            .then_some(response)
-            .ok_or_else(deposed)
+        self.confirmed(response, Refusal::unknown).await
     }
 
     /// Invariant: a response of the source is passed on only if no other leader can have cut before
     /// it. After a cut, the source's offsets belong to other messages here.
-    async fn still_leads(&self) -> bool {
-        let group = &self.term.adoption.cx.group;
-        group.confirm_leadership().await.is_ok()
-            && group.role().borrow().term == self.term.leadership.term()
-            && self.term.adoption.cx.lifecycle.is_shadow()
+    async fn confirmed(&self, response: RemotingCommand, reject: fn(String) -> Refusal) -> Outcome {
+        let cx = &self.term.adoption.cx;
+        let still_leads = cx.group.confirm_leadership().await.is_ok()
+            && cx.role().term == self.term.leadership.term()
+            && cx.lifecycle.is_shadow();
+        let deposed = || reject("the leader has changed".to_owned());
+        still_leads.then_some(response).ok_or_else(deposed)
     }
 
     /// Relays a long poll. It ends empty when the gate closes, and its client polls again.
@@ -226,11 +224,7 @@ impl Pass {
         let term = &self.term;
         let polled = async {
             let response = term.relay(&term.polls, request, held).await?;
-            let deposed = || Refusal::not_leader("the leader has changed");
-            self.still_leads()
-                .await
-                .then_some(response)
-                .ok_or_else(deposed)
+            self.confirmed(response, Refusal::not_leader).await
         };
         tokio::select! {
             biased;

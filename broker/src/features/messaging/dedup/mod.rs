@@ -112,12 +112,9 @@ impl Dedup {
         source: Source,
     ) -> Result<Progress, Refusal> {
         // Read before the index, which is complete from the moment that this member serves.
-        let role = self.cx.role();
-        if !role.serving {
-            return Err(Refusal::not_leader("this member is no longer the leader"));
-        }
+        let term = self.cx.serving_term()?;
         let target = Target {
-            term: role.term,
+            term,
             topic: messages.topic,
             queue_id: messages.queue_id,
             window,

@@ -46,7 +46,6 @@ use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership, step_of};
 use crate::features::cluster::metadata_writer::require_level;
 use crate::features::messaging::offsets::Offsets;
-use crate::features::messaging::receive::deposed;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
 use job::Job;
@@ -199,7 +198,7 @@ impl Lites {
     fn send(self: &Arc<Self>, topic: &str, job: Job) -> Result<(), Refusal> {
         match self.mailbox(topic)?.jobs.try_send(job) {
             Ok(()) => Ok(()),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(deposed()),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(Refusal::deposed()),
             Err(mpsc::error::TrySendError::Full(_)) => {
                 let text = format!(
                     "too many queued requests for topic {topic}; the limit is {MAILBOX_MAX}"
@@ -216,7 +215,7 @@ impl Lites {
             return Ok(mailbox);
         }
         let mut owners = self.shared.owners.write();
-        let owners = owners.as_mut().ok_or_else(deposed)?;
+        let owners = owners.as_mut().ok_or_else(Refusal::deposed)?;
         if let Some(mailbox) = known(owners) {
             return Ok(mailbox);
         }

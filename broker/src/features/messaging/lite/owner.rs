@@ -17,7 +17,7 @@ use super::{Lites, Mailbox, RETRY_PAUSE, Status};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::leader::Leadership;
-use crate::features::messaging::receive::{deposed, failure};
+use crate::features::messaging::receive::failure;
 
 /// Jobs that have left the mailbox and wait for a step.
 const TAKEN_MAX: usize = 4096;
@@ -118,7 +118,7 @@ impl Owner {
         match self.settle(&mut round).await {
             Ok(true) => {}
             Ok(false) => {
-                round.reject(&deposed());
+                round.reject(&Refusal::deposed());
                 return Ok(());
             }
             Err(refusal) => {

@@ -252,7 +252,7 @@ impl Offsets {
                 }
                 rewound |= rewinds;
                 if !role.serving || settled.changed().await.is_err() {
-                    return Err(Refusal::not_leader("this member is no longer the leader"));
+                    return Err(Refusal::deposed());
                 }
             }
         };

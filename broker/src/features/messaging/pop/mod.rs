@@ -46,7 +46,7 @@ use crate::base::time::next_tick;
 use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::messaging::offsets::Offsets;
-use crate::features::messaging::receive::{deposed, replied};
+use crate::features::messaging::receive::replied;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
 pub(crate) use assignment::mode_key;
@@ -175,7 +175,7 @@ impl Pops {
             return deliver(mailbox, job);
         }
         let mut owners = self.owners.write();
-        let owners = owners.as_mut().ok_or_else(deposed)?;
+        let owners = owners.as_mut().ok_or_else(Refusal::deposed)?;
         if let Some(mailbox) = owners.get(group, topic) {
             return deliver(mailbox, job);
         }

@@ -31,7 +31,7 @@ use crate::base::runtime::spawn_blocking;
 use crate::base::time::millis;
 use crate::features::cluster::leader::Leadership;
 use crate::features::messaging::offsets::rows_with_prefix;
-use crate::features::messaging::receive::{Reply, deposed, failure};
+use crate::features::messaging::receive::{Reply, failure};
 
 /// Between two refreshes: looks at trims, offsets of pulling consumers and retry topics.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
@@ -239,7 +239,9 @@ impl Owner {
                 ))
             })
         };
-        spawn_blocking(load).await.map_err(|_ended| deposed())?
+        spawn_blocking(load)
+            .await
+            .map_err(|_ended| Refusal::deposed())?
     }
 
     /// How long nothing becomes due; `None` if nothing ever does by itself.

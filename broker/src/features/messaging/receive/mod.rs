@@ -17,18 +17,13 @@ const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 
-/// Every request to an owner may be repeated at the next leader.
-pub(crate) fn deposed() -> Refusal {
-    Refusal::not_leader("this member is no longer the leader")
-}
-
 /// Waits for an owner's reply, for `held` longer than a step may take.
 pub(crate) async fn replied<T>(
     reply: oneshot::Receiver<Result<T, Refusal>>,
     held: Duration,
 ) -> Result<T, Refusal> {
     match tokio::time::timeout(held + OUTCOME_WITHIN, reply).await {
-        Ok(outcome) => outcome.unwrap_or_else(|_ended| Err(deposed())),
+        Ok(outcome) => outcome.unwrap_or_else(|_ended| Err(Refusal::deposed())),
         Err(_elapsed) => Err(Refusal::late(OUTCOME_WITHIN)),
     }
 }
@@ -42,7 +37,7 @@ pub(crate) async fn changed<T>(reply: oneshot::Receiver<Result<T, Refusal>>) -> 
 /// What a failed step means for its requests.
 pub(crate) fn failure(error: &ProposeError) -> Refusal {
     match error {
-        ProposeError::Unknown | ProposeError::Closed => deposed(),
+        ProposeError::Unknown | ProposeError::Closed => Refusal::deposed(),
         error => error.clone().into(),
     }
 }

@@ -107,10 +107,7 @@ impl Timers {
                 "a delivery of delayed messages is in progress; nothing was done, try again",
             )
         })?;
-        let role = self.cx.role();
-        if !role.serving {
-            return Err(Refusal::not_leader("this member is no longer the leader"));
-        }
+        let term = self.cx.serving_term()?;
         if handle.due_ms <= self.cx.now_ms() {
             return illegal("the message's time has come");
         }
@@ -125,7 +122,7 @@ impl Timers {
             let delete = |it: Pending| [Some(Write::delete(table::TIMERS, it.key)), it.forget];
             let writes = rows.into_iter().take(COPIES_MAX).flat_map(delete);
             let step = Step {
-                term: Some(role.term),
+                term: Some(term),
                 writes: writes.flatten().collect(),
                 ..Step::default()
             };
@@ -139,14 +136,9 @@ impl Timers {
                     "{COPIES_MAX} copies of the message were recalled, and more remain; try again"
                 )));
             }
-        } else if self
-            .cx
-            .state()
-            .applied()
-            .is_some_and(|id| id.term != role.term)
-        {
+        } else if self.cx.state().applied().is_some_and(|id| id.term != term) {
             // A new leader may have relocated the message during the search.
-            return Err(Refusal::not_leader("this member is no longer the leader"));
+            return Err(Refusal::deposed());
         } else if adoption_stage(self.cx.state()) == Some(Stage::Draining) {
             return illegal("the message may be pending in the adopted broker, which delivers it");
         } else if may_be_delivered {

@@ -158,9 +158,7 @@ impl Transactions {
             // gRPC clients see the response, and repeat an end whose response was lost.
             if is_from_front(request) {
                 let confirmed = self.cx.group.confirm_leadership().await;
-                confirmed.map_err(|_deposed| {
-                    Refusal::not_leader("this member is no longer the leader")
-                })?;
+                confirmed.map_err(|_deposed| Refusal::deposed())?;
                 return Ok(RemotingCommand::success());
             }
             return Err(not_found("the transaction has already ended"));
@@ -203,11 +201,7 @@ impl Transactions {
                 "the same transaction is being ended or checked; nothing was done, try again",
             )
         })?;
-        let role = self.cx.role();
-        if !role.serving {
-            return Err(Refusal::not_leader("this member is no longer the leader"));
-        }
-        Ok((claim, role.term))
+        Ok((claim, self.cx.serving_term()?))
     }
 
     async fn apply(&self, step: Step, claim: impl Send + 'static) -> Result<(), Refusal> {
