@@ -105,9 +105,15 @@ def retry_orderly(ctx: Context) -> None:
 def python_topic(ctx: Context, topic: str) -> None:
     """Makes a topic with a message in each of its four queues. A new group of the Python client begins at the end of a queue,
     unless the brokers tell it to begin with the first message, as they do while that one is recent."""
-    with python.start(ctx.work, ctx.namesrv, "python-topic", topic=topic, bodies="ok,ok,ok,ok") as producer:
-        check(producer.wait(60) == 0, f"the producer failed (log: {producer.log})")
-    wait_until(lambda: all(stored(ctx, topic, 4)), 60, f"a message in every queue of {topic}")
+
+    # Four sends can miss a queue. The client's first send may collide with its heartbeat over the new connection, and is then
+    # repeated in another queue.
+    def fill() -> bool:
+        with python.start(ctx.work, ctx.namesrv, "python-topic", topic=topic, bodies="ok,ok,ok,ok") as producer:
+            check(producer.wait(60) == 0, f"the producer failed (log: {producer.log})")
+        return all(stored(ctx, topic, 4))
+
+    wait_until(fill, 60, f"a message in every queue of {topic}")
 
 
 def known_group(ctx: Context, start: Callable[..., Child], group: str) -> None:
