@@ -17,9 +17,7 @@ use crate::error::{Error, Result};
 use crate::identity::{self, Identity};
 use crate::inspect::refuse_locked;
 use crate::log::base::BaseFile;
-use crate::log::{
-    CommitLog, LogBase, LogOptions, StoreLock, base, check_segment_bytes, checkpoint,
-};
+use crate::log::{CommitLog, LogBase, StoreLock, base, check_segment_bytes, checkpoint};
 use crate::poison::Poison;
 use crate::seed::{remove_dir, remove_file};
 use crate::small_file;
@@ -135,14 +133,7 @@ impl NewStore {
             file.save(&base)?;
         }
         let poison = Poison::default();
-        let log_options = LogOptions {
-            dir: log_dir,
-            segment_bytes: options.segment_bytes,
-            flush: options.flush,
-            prepare_ahead: options.prepare_ahead,
-            padded: options.padded,
-            background: options.background,
-        };
+        let log_options = options.log(log_dir);
         let keep: StoreLock = Arc::new(locks);
         let log = CommitLog::open_with(disk.clone(), log_options, poison.clone(), Some(keep))?;
         let state_dir = root.join("state");

@@ -93,6 +93,17 @@ impl StoreOptions {
             state: StateOptions::default(),
         }
     }
+
+    pub(crate) fn log(&self, dir: PathBuf) -> LogOptions {
+        LogOptions {
+            dir,
+            segment_bytes: self.segment_bytes,
+            flush: self.flush,
+            prepare_ahead: self.prepare_ahead,
+            padded: self.padded,
+            background: self.background,
+        }
+    }
 }
 
 /// How the last process left the store.
@@ -173,14 +184,7 @@ impl Store {
         }
         let poison = Poison::default();
         let (last_stop, mut pending_abort_mark) = mark_open(&disk, root, is_new, options.flush)?;
-        let log_options = LogOptions {
-            dir: log_dir.clone(),
-            segment_bytes: options.segment_bytes,
-            flush: options.flush,
-            prepare_ahead: options.prepare_ahead,
-            padded: options.padded,
-            background: options.background,
-        };
+        let log_options = options.log(log_dir.clone());
         let keep: StoreLock = Arc::new(locks);
         let begun = Instant::now();
         let log = CommitLog::open_with(disk.clone(), log_options, poison.clone(), Some(keep))?;
