@@ -10,6 +10,7 @@ use raftmq_tests::calls;
 use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::disk::wipe;
+use raftmq_tests::fault::Hang;
 use raftmq_tests::pending::Pending;
 use raftmq_tests::segments::require_identical;
 use raftmq_tests::standby::{self, wait_lag};
@@ -61,8 +62,8 @@ fn two_regions() -> Result<Cluster> {
 }
 
 /// One member with 10 messages, of which a consumer group has committed 8.
-fn partly_consumed() -> Result<Cluster> {
-    let mut cluster = Cluster::start(Options::single())?;
+fn partly_consumed(options: Options) -> Result<Cluster> {
+    let mut cluster = Cluster::start(options)?;
     cluster.create_topic(TOPIC, 1)?;
     send(&cluster, EAST, 10)?;
     let broker = &mut connect(&cluster, EAST)?;
@@ -305,7 +306,7 @@ fn after_takeovers_in_both_regions_a_reset_returns_what_a_job_has_skipped() -> R
 
 #[test]
 fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
-    let mut cluster = partly_consumed()?;
+    let mut cluster = partly_consumed(Options::single())?;
     let backup = cluster.root().join("backup");
     let backup = backup.to_str().context("a path")?;
     storetool(&cluster, EAST, &["backup", "--to", backup])?;
@@ -320,8 +321,8 @@ fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
 }
 
 /// Without its vote file, a member knows that its store may lack entries.
-fn forked() -> Result<Cluster> {
-    let mut cluster = partly_consumed()?;
+fn forked(options: Options) -> Result<Cluster> {
+    let mut cluster = partly_consumed(options)?;
     cluster.kill_all();
     fs::remove_file(cluster.members[EAST].store.join("vote"))?;
     cluster.start_all()?;
@@ -331,7 +332,7 @@ fn forked() -> Result<Cluster> {
 
 #[test]
 fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
-    let mut cluster = forked()?;
+    let mut cluster = forked(Options::single())?;
     require_no_skips(&mut cluster, EAST)?;
     cluster.kill_all();
     cluster.passed()
@@ -339,7 +340,7 @@ fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
 
 #[test]
 fn a_return_survives_the_death_of_the_leader_that_began_it() -> Result<()> {
-    let mut cluster = forked()?;
+    let mut cluster = forked(Options::single())?;
     send(&cluster, EAST, 10)?;
     let join = |cluster: &Cluster| Consumer::join(cluster, EAST, "Broadcast", "old");
     ensure!(join(&cluster)?.pull(15)? == (20, 10));
@@ -353,9 +354,40 @@ fn a_return_survives_the_death_of_the_leader_that_began_it() -> Result<()> {
     cluster.passed()
 }
 
+/// The next leader would not know the old offset of a consumer that was moved now.
+#[test]
+fn an_overloaded_leader_begins_no_return() -> Result<()> {
+    let options = Options {
+        faulty: true,
+        ..Options::single()
+    };
+    let mut cluster = forked(options.with("raftQueueCountMax", "1"))?;
+    send(&cluster, EAST, 10)?;
+    let mut old = Consumer::join(&cluster, EAST, "Broadcast", "old")?;
+    cluster.library()?.set_hang(EAST, Hang::Flushes)?;
+    let mut producer = connect(&cluster, EAST)?;
+    // Once the entries in flight have filled the window, one send waits and the rest is rejected.
+    let mut rejected = 0;
+    wait_for("a full queue", WITHIN, Duration::ZERO, || {
+        producer
+            .write(&calls::send_request(TOPIC, 0, "", b"m"))
+            .ok()?;
+        let is_full =
+            (producer.read(STEP / 10)).is_ok_and(|it| it.remark.contains("QueueCountMax"));
+        rejected = if is_full { rejected + 1 } else { 0 };
+        (rejected == 100).then_some(())
+    })?;
+    let outcome = format!("{:?}", old.pull(15));
+    ensure!(outcome.contains("cannot be saved now"), "{outcome}");
+    cluster.library()?.set_hang(EAST, Hang::Nothing)?;
+    ensure!(wait_ok("the return", WITHIN, STEP, || old.pull(15))? == (20, 10));
+    cluster.kill_all();
+    cluster.passed()
+}
+
 #[test]
 fn a_return_survives_a_connection_without_a_heartbeat() -> Result<()> {
-    let mut cluster = forked()?;
+    let mut cluster = forked(Options::single())?;
     send(&cluster, EAST, 10)?;
     ensure!(Consumer::join(&cluster, EAST, "Shared", "old")?.pull(15)? == (21, 8));
     let mut second = Consumer(connect(&cluster, EAST)?, "Shared");
@@ -366,6 +398,12 @@ fn a_return_survives_a_connection_without_a_heartbeat() -> Result<()> {
     // Its progress counts, and so does the old offset once it has pulled there.
     ensure!(second.commit(10)? == Some(10) && second.pull(10)? == (0, 20));
     ensure!(second.pull(15)? == (0, 20) && second.commit(15)? == Some(15));
+
+    // The known limit: without any heartbeat, nothing links two connections of a consumer.
+    let anonymous = || connect(&cluster, EAST).map(|it| Consumer(it, "Shared"));
+    ensure!(anonymous()?.pull(18)? == (21, 15));
+    let mut again = anonymous()?;
+    ensure!(again.pull(15)? == (0, 20) && again.commit(18)? == Some(18));
     cluster.kill_all();
     cluster.passed()
 }
@@ -406,7 +444,7 @@ fn a_leader_that_loses_its_quorum_serves_no_offset_from_before_a_fork() -> Resul
 /// a nameserver.
 #[test]
 fn a_copied_store_and_a_nameservers_record_move_no_consumer() -> Result<()> {
-    let mut cluster = partly_consumed()?;
+    let mut cluster = partly_consumed(Options::single())?;
     cluster.terminate(EAST, WITHIN)?;
     let (store, old) = (
         cluster.members[EAST].store.clone(),
@@ -442,7 +480,7 @@ fn a_copied_store_and_a_nameservers_record_move_no_consumer() -> Result<()> {
 
 #[test]
 fn a_pull_beyond_the_end_of_a_wiped_queue_is_moved_back_and_logged() -> Result<()> {
-    let mut cluster = partly_consumed()?;
+    let mut cluster = partly_consumed(Options::single())?;
     cluster.kill_all();
     wipe(&cluster.members[EAST].store)?;
     release_name(&cluster)?;
@@ -459,7 +497,7 @@ fn a_pull_beyond_the_end_of_a_wiped_queue_is_moved_back_and_logged() -> Result<(
 
 #[test]
 fn a_recreated_topic_moves_only_consumers_that_remember_the_deleted_one() -> Result<()> {
-    let mut cluster = partly_consumed()?;
+    let mut cluster = partly_consumed(Options::single())?;
     let mut consumers = Vec::new();
     for group in ["Shared", "Broadcast", "TOOLS_CONSUMER"] {
         let mut consumer = Consumer::join(&cluster, EAST, group, "running")?;

@@ -35,6 +35,7 @@ const OBSOLETE: [Table<()>; 2] = [
 const VISITS_MAX: usize = 262_144;
 /// Bounds the visits that wait for their entry.
 const UNSAVED_MAX: usize = 65_536;
+const NOT_SAVED: &str = "the consumer's offset from before a fork cannot be saved now; try again";
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 const SWEEP_PERIOD: Duration = Duration::from_secs(600);
 
@@ -143,9 +144,8 @@ impl Offsets {
     }
 
     fn note_visit(&self, key: String, visit: Visit) {
-        let mut unsaved = self.strangers.unsaved.lock();
-        if unsaved.len() < UNSAVED_MAX && !skips(Safeguard::Visits) {
-            unsaved.insert(key, visit);
+        if !skips(Safeguard::Visits) {
+            self.strangers.unsaved.lock().insert(key, visit);
         }
     }
 
@@ -238,6 +238,8 @@ impl Offsets {
         let verdict = raftmq_positions::pull(&facts);
         if !self.cx.group.serves() || matches!(verdict, Verdict::AskLeader | Verdict::Retry(_)) {
             return Ok(verdict);
+        } else if self.strangers.unsaved.lock().len() >= UNSAVED_MAX {
+            return Err(Refusal::busy(NOT_SAVED));
         }
         let visit = (consumer.visit).after(&facts, verdict, self.cx.state().applied_position());
         let shares = facts.has_id && facts.caller == Caller::Clustering;
@@ -274,20 +276,24 @@ impl Offsets {
                     self.strangers.forked.notified().await;
                 }
             }
-            count += self.save_visits(term).await;
+            count += self.save_visits(term).await.unwrap_or(0);
             tokio::time::sleep(SAVE_PERIOD).await;
         }
     }
 
-    /// Saves the visits, so that the next leader knows consumers' old offsets. False on a timeout.
-    pub(crate) async fn flush_visits(&self) -> bool {
+    /// Saves the visits, so that the next leader knows consumers' old offsets.
+    pub(crate) async fn flush_visits(&self) -> Result<(), Refusal> {
         let term = self.cx.state().applied().map_or(0, |it| it.term);
-        let flush = async { while self.save_visits(term).await == DELETES_PER_ENTRY {} };
-        tokio::time::timeout(SAVED_WITHIN, flush).await.is_ok()
+        let flush = async {
+            while self.save_visits(term).await? == DELETES_PER_ENTRY {}
+            Some(())
+        };
+        let saved = tokio::time::timeout(SAVED_WITHIN, flush).await;
+        saved.ok().flatten().ok_or_else(|| Refusal::busy(NOT_SAVED))
     }
 
-    /// Returns how many were saved.
-    async fn save_visits(&self, term: u64) -> usize {
+    /// Returns how many were saved, or `None` if their entry has failed.
+    async fn save_visits(&self, term: u64) -> Option<usize> {
         let _turn = self.strangers.saving.lock().await;
         let batch: Vec<_> = {
             let unsaved = self.strangers.unsaved.lock();
@@ -296,16 +302,14 @@ impl Offsets {
         };
         let put = |(key, it): &(String, Visit)| VISITS.put(key, &(it.since, it.stale));
         let ops = batch.iter().map(put).collect();
-        if self.propose(term, ops).await.is_err() {
-            return 0;
-        }
+        self.propose(term, ops).await.ok()?;
         let mut unsaved = self.strangers.unsaved.lock();
         for (key, visit) in &batch {
             if unsaved.get(key) == Some(visit) {
                 unsaved.remove(key);
             }
         }
-        batch.len()
+        Some(batch.len())
     }
 
     /// Deletes the visits beyond the limit, and all once no fork counts. Returns how many are left.

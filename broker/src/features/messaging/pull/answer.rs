@@ -43,14 +43,18 @@ impl PullProcessor {
     fn redirect(self: &Arc<Self>, pull: Pull, next: i64, reason: Reason, is_move: bool) {
         let processor = Arc::clone(self);
         self.cx.runtime.spawn(async move {
-            let is_late = reason == Reason::Fork && !processor.offsets.flush_visits().await;
-            if is_late || processor.cx.group.confirm_leadership().await.is_err() {
+            let offsets = &processor.offsets;
+            let saved = match reason {
+                Reason::Fork => offsets.flush_visits().await,
+                _ => Ok(()),
+            };
+            if processor.cx.group.confirm_leadership().await.is_err() {
                 let again = pull_again(pull.header.queue_offset, "no quorum has confirmed this");
                 return pull.pending.answer(again);
+            } else if let Err(refusal) = saved {
+                return pull.pending.refuse(refusal);
             }
-            processor
-                .offsets
-                .note_redirect(pull.position(false), next, reason);
+            offsets.note_redirect(pull.position(false), next, reason);
             if !is_move {
                 return pull.pending.answer(pull_again(next, "OFFSET_RESET"));
             }
