@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use raftmq_tests::calls::{self, response};
 use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN};
 use raftmq_tests::later::{self, Half};
-use raftmq_tests::wait::wait_ok;
+use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
 
 const TOPIC: &str = "Orders";
@@ -52,6 +52,34 @@ fn an_offline_group_starts_an_added_queue_at_its_beginning() -> Result<()> {
     let broker = &mut connect(&mut cluster)?;
     let starts = [start_of(broker, GROUP, 1)?, start_of(broker, "New", 1)?];
     ensure!(starts == [Some(0), None], "{starts:?}");
+    cluster.passed()
+}
+
+/// One of its consumers may have committed in a former queue before another asks for a new one.
+#[test]
+fn a_group_starts_the_further_queues_of_a_recreated_topic_at_their_beginning() -> Result<()> {
+    let options = Options::single().with("accessMessageInMemoryMaxRatio", "0");
+    let mut cluster = Cluster::start(options)?;
+    cluster.create_topic(TOPIC, 1)?;
+    let broker = &mut connect(&mut cluster)?;
+    for group in [GROUP, "Early"] {
+        calls::call(broker, &calls::group_request(group, 16))?;
+        calls::update_offset(broker, group, TOPIC, 0, 0)?;
+    }
+    cluster.admin(&["deleteTopic", "-c", "RaftCluster", "-t", TOPIC])?;
+    calls::create_topic(broker, TOPIC, 2)?;
+    send(broker, 0, "KEY", 3)?;
+    send(broker, 1, "KEY", 3)?;
+    let early = start_of(broker, "Early", 1)?;
+
+    ensure!(start_of(broker, GROUP, 0)? == Some(0));
+    calls::pull(broker, GROUP, TOPIC, 0, 0, Duration::ZERO)?;
+    calls::update_offset(broker, GROUP, TOPIC, 0, 3)?;
+    // The leader's rounds then forget that the group has consumed the deleted topic.
+    pause(3 * HOLD);
+    let late = start_of(broker, GROUP, 1)?;
+    let starts = [early, late, start_of(broker, "New", 1)?];
+    ensure!(starts == [Some(0), Some(0), None], "{starts:?}");
     cluster.passed()
 }
 

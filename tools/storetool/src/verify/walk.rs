@@ -116,12 +116,8 @@ impl Verify<'_> {
                     self.unread_is_damage()?;
                     let offset = header.position - file.start;
                     self.entry(&file.path, offset, &header)?;
-                    self.content(
-                        &file.path,
-                        offset,
-                        &header,
-                        raw.get(HEADER..).unwrap_or(&[]),
-                    )?;
+                    let body = raw.get(HEADER..).unwrap_or(&[]);
+                    self.content(&file.path, offset, &header, body)?;
                 }
             }
         }

@@ -111,11 +111,14 @@ impl Offsets {
         let (state, committed) = (self.cx.state(), self.known(group, topic, queue_id));
         let queue_ids = 0..state.topic(topic).map_or(0, |it| it.read_queue_nums);
         let bounds = queues::bounds(state, topic, queue_id);
+        // A deletion leaves resets without offsets, and the new topic may have more queues.
+        let was_deleted =
+            self.is_reset(group, topic, 0) && state.consumer_offset(group, topic, 0).is_none();
         let begin = raftmq_positions::start(&Start {
             wish,
             committed,
             is_known: queue_ids.contains(&queue_id)
-                && KNOWN_CONSUMERS.has(state, &format!("{topic}@{group}")),
+                && (was_deleted || KNOWN_CONSUMERS.has(state, &format!("{topic}@{group}"))),
             // This may read the disk, and a committed offset takes precedence anyway.
             is_young: committed.is_none() && self.is_young(topic, queue_id),
             min: wire(bounds.min),
@@ -123,6 +126,7 @@ impl Offsets {
         });
         match begin {
             Begin::Known(_) => self.start_at_min(group, topic, queue_ids)?,
+            _ if was_deleted && queue_id == 0 => self.start_at_min(group, topic, queue_ids)?,
             Begin::New(at @ 1..) => {
                 self.note_skip(OffsetKey::new(group, topic, queue_id), None, at)
             }
