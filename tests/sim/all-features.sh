@@ -19,7 +19,8 @@ run() {
 }
 
 for ((block = $2; block < $3; block += 500)); do
-    run 0 430 "${COMMON[@]}" --lite
+    run 0 420 "${COMMON[@]}" --lite
+    run 420 430 --pull --members-change
     run 430 440 --pull --outages
     run 440 450 --pull --adopt
     run 450 460 --pull --takeover

@@ -8,10 +8,12 @@ use crate::violation;
 pub fn start(ledger: &Ledger, reader: Reader, offset: i64) -> Check {
     let account = &ledger.accounts[&reader];
     let is_ordered = ledger.was_deleted || account.resets.first().is_some_and(|it| *it <= offset);
+    // A known limit: an adopted broker stores the last commit that it gets, and a leader that was
+    // paused relays an old one late.
+    let is_overtaken = account.unconfirmed.contains(&offset);
+    let is_excused = is_ordered || is_overtaken || ledger.has_forked || ledger.is_cut;
     match account.committed {
-        Some(committed)
-            if offset < committed && !is_ordered && !ledger.has_forked && !ledger.is_cut =>
-        {
+        Some(committed) if offset < committed && !is_excused => {
             violation!(
                 "no_needless_rewind",
                 "{reader:?} starts at {offset}, and has committed {committed}"

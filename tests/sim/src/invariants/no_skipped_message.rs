@@ -3,6 +3,8 @@
 //! A consumer is not owed a message that precedes the start of a new group, or that an operator had
 //! it skip. It may pass one that was removed before it got there, if the broker reports that.
 
+use std::collections::BTreeSet;
+
 use crate::history::Check;
 use crate::os::Nanos;
 use crate::pulling::CONSUMERS;
@@ -20,7 +22,7 @@ pub fn check(ledger: &Ledger, stored: &Stored) -> Check {
         );
     }
     for (reader, account) in &ledger.accounts {
-        let mut longest = 0;
+        let (mut longest, mut stale) = (0, BTreeSet::new());
         for queues in stored.deleted.iter().chain([&stored.current]) {
             let messages = queues.get(&reader.queue).map_or(&[][..], Vec::as_slice);
             // A known limit: the broker may not know who has an offset from before a deletion.
@@ -29,10 +31,16 @@ pub fn check(ledger: &Ledger, stored: &Stored) -> Check {
                 *reader,
                 account,
                 messages,
-                if commits { 0 } else { longest },
+                |offset| stale.contains(&offset) || (!commits && offset < longest),
                 ledger,
             )?;
             longest = longest.max(messages.len());
+            // A known limit: a member that has missed the deletion serves the old topic's messages.
+            let is_stale = |it: &Message| {
+                it.removed_at.is_some()
+                    && account.last_received.get(&it.number).copied() > it.removed_at
+            };
+            stale.extend((0..messages.len()).filter(|at| is_stale(&messages[*at])));
         }
     }
     Ok(())
@@ -42,15 +50,18 @@ fn check_queue(
     reader: Reader,
     account: &Account,
     messages: &[Message],
-    from: usize,
+    is_excused: impl Fn(usize) -> bool,
     ledger: &Ledger,
 ) -> Check {
     // When the reader first received a later message.
     let mut passed_at = Nanos::MAX;
-    for (offset, message) in messages.iter().enumerate().skip(from).rev() {
+    for (offset, message) in messages.iter().enumerate().rev() {
         let number = message.number;
         if let Some(time) = account.received.get(&number) {
             passed_at = passed_at.min(*time);
+            continue;
+        }
+        if is_excused(offset) {
             continue;
         }
         let mut waivers = account.waivers.iter();

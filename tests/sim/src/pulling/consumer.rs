@@ -210,6 +210,10 @@ impl Consumer<'_> {
             Kind::Confirming => {
                 // A Java client that waits for the response counts as a tool.
                 let commit = in_language(LanguageCode::RUST, commit);
+                if self.process.site.shared().scenario.adopts {
+                    let ledger = &mut self.process.site.shared().ledger;
+                    ledger.commits_at_source(self.reader(queue), offset);
+                }
                 let is_saved = self.process.invoke(commit).await.is_some();
                 let ledger = &mut self.process.site.shared().ledger;
                 if is_saved {

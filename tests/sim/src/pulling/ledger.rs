@@ -41,6 +41,8 @@ pub struct Waiver {
 pub struct Account {
     /// When it first received each message.
     pub received: BTreeMap<u64, Nanos>,
+    /// When it last received each message.
+    pub last_received: BTreeMap<u64, Nanos>,
     /// The era of each offset at which it first received a message.
     pub eras: BTreeMap<i64, u64>,
     pub waivers: Vec<Waiver>,
@@ -50,6 +52,8 @@ pub struct Account {
     pub resets: BTreeSet<i64>,
     /// The highest offset whose commit was confirmed.
     pub committed: Option<i64>,
+    /// The offsets of its commits without a confirmation, while a broker is being adopted.
+    pub unconfirmed: Vec<i64>,
     /// Its group had an offset in the topic before this queue existed.
     precedes_queue: bool,
     /// The process that last received messages, and from which member in which term.
@@ -191,10 +195,15 @@ impl Ledger {
         self.violation = self.violation.take().or(outcome.err());
     }
 
+    pub(super) fn commits_at_source(&mut self, reader: Reader, offset: i64) {
+        self.account(reader).unconfirmed.push(offset);
+    }
+
     pub(super) fn committed(&mut self, reader: Reader, offset: i64) {
         tracing::debug!(?reader, offset, "a commit is confirmed");
-        let committed = &mut self.account(reader).committed;
-        *committed = (*committed).max(Some(offset));
+        let account = self.account(reader);
+        account.committed = account.committed.max(Some(offset));
+        account.unconfirmed.pop_if(|it| *it == offset);
     }
 
     pub(super) fn pulled(&mut self, reader: Reader, pull: &Pulled) {
@@ -209,6 +218,7 @@ impl Ledger {
         for (at, number) in (offset..).zip(messages) {
             account.eras.entry(at).or_insert(era_of(term));
             account.received.entry(*number).or_insert(os::now());
+            account.last_received.insert(*number, os::now());
             account.served = Some((process, pull.route));
         }
         account.idle = (pull.is_at_end && pull.route.leads).then_some((term, next));

@@ -73,14 +73,16 @@ impl Stored {
 
     /// As members do, this rejects a record that is not the next one of its queue.
     pub fn push(&mut self, record: &RecordRef<'_>, era: u64) {
+        // A send that was in flight at the deletion is deleted too. A held pull may still get it.
+        let is_deleted = !self.exists && !self.deleted.is_empty();
         let queue = self.current.entry(record.queue_id()).or_default();
         if record.queue_offset() == queue.len() as u64 {
             queue.push(Message {
                 number: message(record.body()).expect("a known message").0,
                 era,
                 position: record.physical_offset(),
-                removed_at: None,
-                is_deleted: false,
+                removed_at: is_deleted.then(os::now),
+                is_deleted,
             });
         }
     }

@@ -28,20 +28,28 @@ fn route(member: &Member) -> Option<Route> {
 }
 
 impl Simulation {
-    /// Runs their tasks if one can continue, and passes their requests on.
-    pub(super) fn run_applications(&mut self) -> Check {
-        let Some(applications) = self.applications.as_mut() else {
-            return Ok(());
+    /// Reads the members' counters. A member can respond and die within one step.
+    pub(super) fn note_passes(&self) {
+        let Some(applications) = &self.applications else {
+            return;
         };
-        let site = applications.site.clone();
         for member in &self.members {
             if let Some((life, broker)) =
                 (member.life.as_ref()).and_then(|it| Some((it.number, it.broker.as_ref()?)))
             {
-                let counted = &mut site.shared().ledger.counted_passes;
+                let counted = &mut applications.site.shared().ledger.counted_passes;
                 counted.insert((member.id, life), broker.passes());
             }
         }
+    }
+
+    /// Runs their tasks if one can continue, and passes their requests on.
+    pub(super) fn run_applications(&mut self) -> Check {
+        self.note_passes();
+        let Some(applications) = self.applications.as_mut() else {
+            return Ok(());
+        };
+        let site = applications.site.clone();
         if !applications.is_due() {
             return Ok(());
         }

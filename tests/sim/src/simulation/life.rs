@@ -244,6 +244,7 @@ impl Simulation {
 
     /// The process, or with `power` the machine, of a member ends; it comes back later.
     pub(super) fn crash(&mut self, id: usize, power: bool) -> Check {
+        self.note_passes();
         self.network.crash(id, power);
         if power {
             self.forks.forget(id);
