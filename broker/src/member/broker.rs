@@ -294,26 +294,15 @@ impl Broker {
     /// nameservers that answer remove it from their routes.
     pub fn abandon(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let Broker {
-                group,
-                servers,
-                registrar,
-                tasks,
-                endpoint,
-                grpc,
-                ..
-            } = self;
-            group.abort();
-            for server in &*servers {
+            self.group.abort();
+            for server in &*self.servers {
                 server.stop(StopNotice::AT_ONCE);
             }
-            for task in tasks {
-                task.abort();
-            }
-            if let Some(endpoint) = endpoint {
+            self.tasks.iter().for_each(JoinHandle::abort);
+            if let Some(endpoint) = self.endpoint {
                 endpoint.abandon();
             }
-            tokio::join!(registrar.leave(), grpc.stop());
+            tokio::join!(self.registrar.leave(), self.grpc.stop());
         })
     }
 }
