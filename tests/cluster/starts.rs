@@ -7,10 +7,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::calls::{self, response};
 use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN};
+use raftmq_tests::fault::Hang;
 use raftmq_tests::later::{self, Half};
 use raftmq_tests::wait::{pause, wait_ok};
-use raftmq_tests::wire::Connection;
+use raftmq_tests::wire::{Connection, Request};
 
+const DELETE_TOPIC_IN_BROKER: i32 = 215;
+const INVOKE_BROKER_TO_RESET_OFFSET: i32 = 222;
 const TOPIC: &str = "Orders";
 const GROUP: &str = "Readers";
 const HOLD: Duration = Duration::from_secs(1);
@@ -80,6 +83,59 @@ fn a_group_starts_the_further_queues_of_a_recreated_topic_at_their_beginning() -
     let late = start_of(broker, GROUP, 1)?;
     let starts = [early, late, start_of(broker, "New", 1)?];
     ensure!(starts == [Some(0), Some(0), None], "{starts:?}");
+    cluster.passed()
+}
+
+/// The group is offline, so the deletion's resets stay open in both former queues.
+#[test]
+fn a_recreated_topic_gains_queues_while_its_group_has_resets() -> Result<()> {
+    let options = Options::single().with("accessMessageInMemoryMaxRatio", "0");
+    let mut cluster = Cluster::start(options)?;
+    cluster.create_topic(TOPIC, 2)?;
+    let broker = &mut connect(&mut cluster)?;
+    for group in [GROUP, "Offline"] {
+        calls::call(broker, &calls::group_request(group, 16))?;
+        (0..2).try_for_each(|queue| calls::update_offset(broker, group, TOPIC, queue, 0))?;
+    }
+    cluster.admin(&["deleteTopic", "-c", "RaftCluster", "-t", TOPIC])?;
+    calls::create_topic(broker, TOPIC, 1)?;
+    send(broker, 0, "KEY", 3)?;
+    calls::pull(broker, GROUP, TOPIC, 0, 0, Duration::ZERO)?;
+    calls::update_offset(broker, GROUP, TOPIC, 0, 3)?;
+    calls::create_topic(broker, TOPIC, 3)?;
+    for group in [GROUP, "Offline"] {
+        let stored = calls::query_offset(broker, group, TOPIC, 2)?;
+        ensure!(stored == Some(0), "{group}: {stored:?}");
+    }
+    cluster.passed()
+}
+
+/// The reset's offset is checked at once, but it is applied after the deletion.
+#[test]
+fn a_reset_that_waits_for_its_topics_deletion_is_rejected() -> Result<()> {
+    let mut cluster = Cluster::start(Options {
+        faulty: true,
+        ..Options::single()
+    })?;
+    cluster.create_topic(TOPIC, 1)?;
+    let broker = &mut connect(&mut cluster)?;
+    calls::call(broker, &calls::group_request(GROUP, 16))?;
+    send(broker, 0, "KEY", 3)?;
+    let (admin, of_topic) = (&mut connect(&mut cluster)?, |code| {
+        Request::new(code).field("topic", TOPIC)
+    });
+    cluster.library()?.set_hang(0, Hang::Flushes)?;
+    admin.write(&of_topic(DELETE_TOPIC_IN_BROKER))?;
+    pause(HOLD / 2);
+    let to_the_end = of_topic(INVOKE_BROKER_TO_RESET_OFFSET).field("timestamp", -1);
+    broker.write(&to_the_end.field("group", GROUP).field("isForce", true))?;
+    pause(HOLD / 2);
+    cluster.library()?.set_hang(0, Hang::Nothing)?;
+    let (deleted, reset) = (admin.read(SERVING_WITHIN)?, broker.read(SERVING_WITHIN)?);
+    ensure!(deleted.code == 0, "{}", deleted.remark);
+    calls::create_topic(broker, TOPIC, 1)?;
+    let start = start_of(broker, GROUP, 0)?;
+    ensure!(start == Some(0), "{start:?} after {:?}", reset.remark);
     cluster.passed()
 }
 

@@ -116,7 +116,9 @@ impl Scaling {
                 if self.cx.state().group(group).is_none() {
                     incomplete.insert(name.clone());
                 }
-                self.admin.holders.remember(&name, group);
+                if !self.admin.holders.has_committed(group, &name) {
+                    self.admin.holders.remember(&name, group);
+                }
             }
         }
         outcome

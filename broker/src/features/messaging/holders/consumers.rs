@@ -123,13 +123,13 @@ impl Holders {
         u64::try_from(known.min(self.cx.state().consumer_offset(group, topic, queue_id))?).ok()
     }
 
-    /// Whether a consumer group has a replicated offset in any queue of a topic.
-    pub(super) fn has_offset(&self, group: &str, topic: &str) -> bool {
-        let state = self.cx.state();
-        (self.queue_ids(topic)).any(|id| state.consumer_offset(group, topic, id).is_some())
+    /// Whether a consumer group has a replicated offset in each queue of an existing topic.
+    pub(super) fn has_offsets(&self, group: &str, topic: &str) -> bool {
+        let (state, mut ids) = (self.cx.state(), self.queue_ids(topic));
+        !ids.is_empty() && ids.all(|id| state.consumer_offset(group, topic, id).is_some())
     }
 
-    /// The same, including a commit that is not replicated yet.
+    /// Whether it has one in any queue, including a commit that is not replicated yet.
     pub(crate) fn has_committed(&self, group: &str, topic: &str) -> bool {
         (self.queue_ids(topic)).any(|id| self.offsets.known(group, topic, id).is_some())
     }

@@ -6,7 +6,7 @@
 //! also takes a sample just before each removal of its own.
 //!
 //! The counts are in a KV namespace. A row also keeps its group a consumer of the topic while it
-//! has no offset there. The [rules of links](super::links) are rows too, so that they are deleted
+//! lacks offsets there. The [rules of links](super::links) are rows too, so that they are deleted
 //! with their consumer group.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -131,10 +131,10 @@ impl Holders {
         own.map(|(key, _)| key.1.clone()).collect()
     }
 
-    /// Keeps a consumer group a consumer of a topic until it has an offset there.
+    /// Keeps a consumer group a consumer of a topic until it has an offset in each queue.
     pub(crate) fn remember(&self, topic: &str, group: &str) {
         let (state, key) = (self.cx.state(), (topic.to_owned(), group.to_owned()));
-        let is_known = self.rows().all.contains_key(&key) || self.has_offset(group, topic);
+        let is_known = self.rows().all.contains_key(&key) || self.has_offsets(group, topic);
         if !is_known && !name::is_system_group(group) && state.group(group).is_some() {
             let mut rows = self.rows();
             if rows.all.len() < ROWS_MAX / 4 || state.topic(topic).is_some() {
@@ -196,7 +196,7 @@ impl Holders {
         let Rows { all, unsaved, .. } = &mut *rows;
         all.retain(|key, it| {
             let is_obsolete = state.group(&it.group).is_none()
-                || (it.total() == 0 && self.has_offset(&it.group, &it.topic))
+                || (it.total() == 0 && self.has_offsets(&it.group, &it.topic))
                 || (is_crowded
                     && !it.topic.starts_with(RULE_MARK)
                     && state.topic(&it.topic).is_none());

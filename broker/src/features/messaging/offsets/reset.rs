@@ -237,13 +237,20 @@ impl Offsets {
         Ok(RemotingCommand::success())
     }
 
-    /// Resets groups to these offsets. Returns once the new offsets are applied.
+    /// Resets groups to these offsets, unless a deletion comes first. Returns once that is applied.
     pub(super) async fn send_to(
         self: &Arc<Self>,
         offsets: Vec<(OffsetKey, i64)>,
     ) -> Result<(), Refusal> {
-        self.exclusively(|this, term| async move { this.open_resets(term, offsets).await })
-            .await
+        self.exclusively(|this, term| async move {
+            let end = |key: &OffsetKey| this.cx.state().next_offset(&key.topic, key.queue_id);
+            if let Some((key, at)) = offsets.iter().find(|(key, at)| *at > wire(end(key))) {
+                let text = format!("topic {} has no offset {at}; it may be deleted", key.topic);
+                return Err(Refusal::invalid(text));
+            }
+            this.open_resets(term, offsets).await
+        })
+        .await
     }
 
     /// Runs a change while no other reset, deletion or offset batch is in flight. The change gets

@@ -5,6 +5,7 @@
 //!
 //! Invariant: such a group has an offset in the queue before it is told where to start.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use raftmq_positions::{Begin, Start, Wish};
@@ -59,12 +60,15 @@ impl Offsets {
         if queue_ids.is_empty() || skips(Safeguard::KnownStarts) {
             return Ok(());
         }
-        let groups = state.groups_of_topic(topic);
+        // The resets come first, as one that ends leaves an offset.
+        let group_of = |key: &OffsetKey| (*key.topic == *topic).then(|| key.group.clone());
+        let mut groups = BTreeSet::from_iter(self.resets.rows.lock().keys().filter_map(group_of));
+        groups.extend(state.groups_of_topic(topic));
         for group in &groups {
             self.start_at_min(group, topic, queue_ids.clone())?;
         }
         let is_saved = |group: &str| {
-            let mut ids = queue_ids.clone();
+            let mut ids = (queue_ids.clone()).filter(|id| !self.is_reset(group, topic, *id));
             ids.all(|id| state.consumer_offset(group, topic, id).is_some())
         };
         let mut settled = self.settled.subscribe();
