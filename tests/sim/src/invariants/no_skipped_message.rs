@@ -81,7 +81,9 @@ fn check_queue(
         // takeover by the other region. That region knows only its own fork.
         let kind = CONSUMERS[reader.consumer];
         let has_read_rival = !kind.commits() && delivered_in > Some(&message.era);
-        let is_displaced = ledger.has_forked && (was_overwritten || has_read_rival);
+        // Another one: it has read from the new primary, and then from the old one again.
+        let went_back = account.from_older_era.contains(&(offset as i64));
+        let is_displaced = ledger.has_forked && (was_overwritten || has_read_rival || went_back);
         // It has read the source's message at this offset, and retention has deleted the group's
         // before it came. The cut went with it, so the broker cannot know that there were two.
         let was_gone_before = delivered_in.is_some()

@@ -45,6 +45,9 @@ pub struct Account {
     pub last_received: BTreeMap<u64, Nanos>,
     /// The era of each offset at which it first received a message.
     pub eras: BTreeMap<i64, u64>,
+    /// The newest era that has served it, and the offsets that an older one has served since.
+    newest_era: u64,
+    pub from_older_era: BTreeSet<i64>,
     pub waivers: Vec<Waiver>,
     /// The offsets that it was told were removed.
     pub passed: Vec<Range<i64>>,
@@ -217,6 +220,10 @@ impl Ledger {
         }
         for (at, number) in (offset..).zip(messages) {
             account.eras.entry(at).or_insert(era_of(term));
+            account.newest_era = account.newest_era.max(era_of(term));
+            if era_of(term) < account.newest_era && !is_at_source {
+                account.from_older_era.insert(at);
+            }
             account.received.entry(*number).or_insert(os::now());
             account.last_received.insert(*number, os::now());
             account.served = Some((process, pull.route));
