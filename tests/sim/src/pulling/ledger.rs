@@ -48,6 +48,8 @@ pub struct Account {
     /// The newest era that has served it, and the offsets that an older one has served since.
     newest_era: u64,
     pub from_older_era: BTreeSet<i64>,
+    /// When it last received a message at each offset.
+    pub served_at: BTreeMap<i64, Nanos>,
     pub waivers: Vec<Waiver>,
     /// The offsets that it was told were removed.
     pub passed: Vec<Range<i64>>,
@@ -225,6 +227,7 @@ impl Ledger {
                 account.from_older_era.insert(at);
             }
             account.received.entry(*number).or_insert(os::now());
+            account.served_at.insert(at, os::now());
             account.last_received.insert(*number, os::now());
             account.served = Some((process, pull.route));
         }
