@@ -78,7 +78,7 @@ fn a_group_starts_the_further_queues_of_a_recreated_topic_at_their_beginning() -
     ensure!(start_of(broker, GROUP, 0)? == Some(0));
     calls::pull(broker, GROUP, TOPIC, 0, 0, Duration::ZERO)?;
     calls::update_offset(broker, GROUP, TOPIC, 0, 3)?;
-    // The leader's rounds then forget that the group has consumed the deleted topic.
+    // The leader's rounds drop what they take for obsolete meanwhile.
     pause(3 * HOLD);
     let late = start_of(broker, GROUP, 1)?;
     let starts = [early, late, start_of(broker, "New", 1)?];
@@ -112,7 +112,7 @@ fn a_recreated_topic_gains_queues_while_its_group_has_resets() -> Result<()> {
 
 /// The reset's offset is checked at once, but it is applied after the deletion.
 #[test]
-fn a_reset_that_waits_for_its_topics_deletion_is_rejected() -> Result<()> {
+fn a_reset_that_waits_for_its_topics_deletion_leaves_no_offset() -> Result<()> {
     let mut cluster = Cluster::start(Options {
         faulty: true,
         ..Options::single()

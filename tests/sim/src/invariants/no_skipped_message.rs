@@ -82,15 +82,13 @@ fn check_queue(
         let kind = CONSUMERS[reader.consumer];
         let has_read_rival = !kind.commits() && delivered_in > Some(&message.era);
         // Another one: it has read from the new primary, and then from the old one again.
-        // A follower that forwards may still show the old era, so the messages count too.
         let of_era = messages
             .iter()
             .filter(|it| it.era > 0 && it.era == message.era);
         let came_at = of_era
             .filter_map(|it| account.received.get(&it.number))
             .min();
-        let went_back = account.from_older_era.contains(&(offset as i64))
-            || (came_at.is_some() && account.served_at.get(&(offset as i64)) > came_at);
+        let went_back = came_at.is_some() && account.served_at.get(&(offset as i64)) > came_at;
         let is_displaced = ledger.has_forked && (was_overwritten || has_read_rival || went_back);
         // It has read the source's message at this offset, and retention has deleted the group's
         // before it came. The cut went with it, so the broker cannot know that there were two.

@@ -45,9 +45,6 @@ pub struct Account {
     pub last_received: BTreeMap<u64, Nanos>,
     /// The era of each offset at which it first received a message.
     pub eras: BTreeMap<i64, u64>,
-    /// The newest era that has served it, and the offsets that an older one has served since.
-    newest_era: u64,
-    pub from_older_era: BTreeSet<i64>,
     /// When it last received a message at each offset.
     pub served_at: BTreeMap<i64, Nanos>,
     pub waivers: Vec<Waiver>,
@@ -222,10 +219,6 @@ impl Ledger {
         }
         for (at, number) in (offset..).zip(messages) {
             account.eras.entry(at).or_insert(era_of(term));
-            account.newest_era = account.newest_era.max(era_of(term));
-            if era_of(term) < account.newest_era && !is_at_source {
-                account.from_older_era.insert(at);
-            }
             account.received.entry(*number).or_insert(os::now());
             account.served_at.insert(at, os::now());
             account.last_received.insert(*number, os::now());
