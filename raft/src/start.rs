@@ -1,6 +1,5 @@
 //! Starts a member: creates its parts and tasks on the Raft runtime.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
@@ -65,12 +64,8 @@ pub(crate) async fn start(
     let log = Some(store.log.clone());
     let identity = Identity::new(options.group.clone(), options.self_id, log);
     let identity = Arc::new(identity.in_generation(lineage).in_region(&options));
-    let configured: HashMap<u64, String> = options
-        .peers
-        .iter()
-        .map(|peer| (peer.id, peer.address()))
-        .collect();
-    let links = Arc::new(Links::new(options.self_id, configured, options.tls.clone()));
+    let links = Links::new(options.self_id, &options.peers, options.tls.clone());
+    let links = Arc::new(links);
     if let Some((_, body)) = store.state.membership() {
         // This membership is as old as the last saved state; newer ones follow when the log is applied.
         let membership = decode_membership(&body).map_err(|error| storage(&error))?;

@@ -253,34 +253,25 @@ impl Broker {
     /// with older routes send until none is left or `enough` returns, closes each connection once it is silent, flushes.
     pub fn shutdown<'a>(self, enough: LocalBoxFuture<'a, ()>) -> LocalBoxFuture<'a, ()> {
         Box::pin(async move {
-            let Broker {
-                group,
-                servers,
-                registrar,
-                offsets,
-                tasks,
-                endpoint,
-                grpc,
-                ..
-            } = self;
+            let (group, offsets) = (&self.group, &self.offsets);
             group.prepare_to_leave();
-            if hand_over(&group, &offsets).await {
+            if hand_over(group, offsets).await {
                 // Passes on the offsets that consumers have saved since `hand_over` began.
                 offsets.leave_to_next_leader();
             }
             let is_stopping = &offsets.clients.is_stopping;
             is_stopping.store(true, std::sync::atomic::Ordering::Relaxed);
-            tokio::join!(registrar.leave(), grpc.stop());
+            tokio::join!(self.registrar.leave(), self.grpc.stop());
             tokio::select! {
                 () = enough => {}
-                () = until_unneeded(&group, &offsets, &servers, endpoint.as_ref()) => {}
+                () = until_unneeded(group, offsets, &self.servers, self.endpoint.as_ref()) => {}
             }
-            if let Some(endpoint) = endpoint {
+            if let Some(endpoint) = self.endpoint {
                 endpoint.close().await;
             }
-            let [main, fast] = &*servers;
+            let [main, fast] = &*self.servers;
             tokio::join!(main.shutdown(), fast.shutdown());
-            for task in tasks {
+            for task in self.tasks {
                 task.abort();
                 // A task that has ended has dropped its handle of the group: the store's lock is released with the last handle.
                 drop(task.await);

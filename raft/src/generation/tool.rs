@@ -32,10 +32,9 @@ pub struct Takeover {
 impl Takeover {
     /// With `allows_minority`, the members that respond are enough and become the only voters.
     pub fn new(options: &GroupOptions, allows_minority: bool) -> Takeover {
-        let addresses = options.peers.iter().map(|peer| (peer.id, peer.address()));
         Takeover {
             identity: Identity::new(options.group.clone(), OUTSIDER, None).in_region(options),
-            links: Links::new(OUTSIDER, addresses.collect(), options.tls.clone()),
+            links: Links::new(OUTSIDER, &options.peers, options.tls.clone()),
             region: options.region.clone(),
             allows_minority,
         }

@@ -240,8 +240,12 @@ mod tests {
     async fn only_the_forward_lane_leaves_the_raft_runtime() {
         for lane in [Lane::Forward, Lane::Heartbeat, Lane::Control, Lane::Bulk] {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap().to_string();
-            let links = Links::new(0, [(1, address)].into(), MemberTls::default());
+            let (host, port) = ("127.0.0.1".into(), listener.local_addr().unwrap().port());
+            let links = Links::new(
+                0,
+                &[crate::Peer { id: 1, host, port }],
+                MemberTls::default(),
+            );
             let mut client = links.link(1, lane).client().unwrap();
             tokio::spawn(async move { client.forward(pb::ForwardRequest::default()).await });
             let preface = async {

@@ -437,8 +437,9 @@ mod tests {
     #[tokio::test]
     async fn successive_streams_share_a_connection_until_it_was_idle_for_long() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addresses = [(1, listener.local_addr().unwrap().to_string())];
-        let link = Links::new(0, addresses.into(), Default::default()).link(1, Lane::Append);
+        let (host, port) = ("127.0.0.1".into(), listener.local_addr().unwrap().port());
+        let peers = [crate::Peer { id: 1, host, port }];
+        let link = Links::new(0, &peers, Default::default()).link(1, Lane::Append);
         // A follower that accepts one connection only.
         crate::runtime::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();

@@ -22,6 +22,7 @@ use super::{
     CONNECTION_WINDOW_BYTES, Connection, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
     STREAM_WINDOW_BYTES,
 };
+use crate::options::Peer;
 use crate::pb::raft_client::RaftClient;
 use crate::regions::Layout;
 
@@ -70,7 +71,8 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(own: u64, configured: HashMap<u64, String>, tls: MemberTls) -> Self {
+    pub(crate) fn new(own: u64, peers: &[Peer], tls: MemberTls) -> Self {
+        let configured = HashMap::from_iter(peers.iter().map(|peer| (peer.id, peer.address())));
         let place = |(id, address): (&u64, &String)| {
             let (address, voter) = (address.clone(), true);
             (*id, PeerAddress { address, voter })

@@ -71,10 +71,9 @@ impl SeedClient {
     pub fn new(group: &str, peers: &[Peer], rate: u64, tls: MemberTls) -> io::Result<SeedClient> {
         // A worker thread responds to keepalive pings while the caller waits for its disk.
         let mut runtime = Builder::new_multi_thread();
-        let addresses = peers.iter().map(|peer| (peer.id, peer.address()));
         Ok(SeedClient {
             identity: Identity::new(group.to_owned(), OUTSIDER, None),
-            links: Links::new(OUTSIDER, addresses.collect(), tls),
+            links: Links::new(OUTSIDER, peers, tls),
             pace: Pace::new(rate),
             runtime: runtime.worker_threads(1).enable_all().build()?,
         })

@@ -1,6 +1,5 @@
 //! The receiving side of seeding: the member that fetches log and state.
 
-use std::collections::HashMap;
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -126,15 +125,10 @@ async fn better_seeded(options: &GroupOptions, store: &Store) -> Option<String> 
 
 /// The connections to the other members before the Raft core runs.
 fn network(options: &GroupOptions, root: &Path) -> Network {
-    let configured: HashMap<u64, String> = options
-        .peers
-        .iter()
-        .map(|peer| (peer.id, peer.address()))
-        .collect();
     let identity = Identity::new(options.group.clone(), options.self_id, None).in_region(options);
     Network {
         identity: Arc::new(identity.in_generation(crate::generation::lineage_at(root))),
-        links: Arc::new(Links::new(options.self_id, configured, options.tls.clone())),
+        links: Links::new(options.self_id, &options.peers, options.tls.clone()).into(),
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),

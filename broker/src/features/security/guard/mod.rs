@@ -23,7 +23,7 @@ use crate::base::access::{Access, Action, Resource, checked_code};
 use crate::base::principal::{Identity, Principal};
 use crate::base::request::{PendingRequest, Refusal, is_from_front};
 use crate::features::security::access::AccessRules;
-use decision::{Checks, Denial, Policy};
+use decision::{Checks, Policy};
 use offset_queries::DeniedQueries;
 use rejections::Rejections;
 
@@ -203,7 +203,9 @@ impl Guard {
             return true;
         };
         let checks = self.checks(&RemotingCommand::request(code));
-        !self.is_enforcing() || self.decide(client, checks, action, || vec![on]).is_ok()
+        let (rules, cluster) = (&self.rules.current(), &self.cluster);
+        let policy = Policy { rules, cluster };
+        !self.is_enforcing() || policy.decide(client, checks, action, || vec![on]).is_ok()
     }
 
     /// Checks one action of a request, and logs a rejection.
@@ -217,7 +219,9 @@ impl Guard {
         let Principal::Client(client) = principal else {
             return Ok(());
         };
-        let Err(denial) = self.decide(client, self.checks(request), action, resources) else {
+        let (rules, cluster) = (&self.rules.current(), &self.cluster);
+        let policy = Policy { rules, cluster };
+        let Err(denial) = policy.decide(client, self.checks(request), action, resources) else {
             return Ok(());
         };
         // A user that anyone could create in audit mode would outlast it.
@@ -228,20 +232,6 @@ impl Guard {
             true => Err(rejections::refusal(&denial, client, code, is_v1)),
             false => Ok(()),
         }
-    }
-
-    fn decide<'r>(
-        &self,
-        client: &Identity,
-        checks: Checks,
-        action: Action,
-        resources: impl FnOnce() -> Vec<Resource<'r>>,
-    ) -> Result<(), Denial> {
-        let policy = Policy {
-            rules: &self.rules.current(),
-            cluster: &self.cluster,
-        };
-        policy.decide(client, checks, action, resources)
     }
 
     fn checks(&self, request: &RemotingCommand) -> Checks {
