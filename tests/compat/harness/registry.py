@@ -74,6 +74,7 @@ REPRESENTED_BY = {
     "examples/test-junit": "examples/test-go",
     "go-2.1.1/push": "go-2.1.1/retry",
     "growth/broadcast": "growth/restarted-broadcast",
+    "import/expired": "import/plain",
     "import/waiting": "import/plain",
     "java-5.5.0/quickstart": "deploy/package",
     "later/kill": "dedup/kill",

@@ -131,6 +131,34 @@ def move(ctx: Context, kind: type[StockCluster], monitoring: tuple[str, ...] = (
         check(said["records"] == report["messages"] + len(more), f"{member} has {said['records']} messages")
 
 
+@plain_case("import/expired", JAVA, shared=False, only="ours", waits=20)
+def expired(ctx: Context) -> None:
+    """A topic's messages have all expired. Its group gets those that are sent before it returns."""
+    settings = (*UNHURRIED, KEEP_ALL, f"mappedFileSizeCommitLog={SEGMENT}")
+    with StockBroker(ctx.work / "stock", settings=settings) as stock:
+        old = Context(stock, ctx.work / "old", ctx.scale, ctx.jars)
+        gone = produce(old, "sync", "quiet", 3 * QUEUES, queues=QUEUES, prefix="gone")
+        with old.java("Push", topic="quiet", group="quiet-group", instance="old") as consumer:
+            consumer.wait_for(*all_of(bodies(gone)))
+            wait_committed(old, consumer, "quiet")
+            check(consumer.finish() == 0, f"the consumer did not end cleanly (log: {consumer.log})")
+        produce(old, "async", "busy", 6000, name="Produce-busy")
+    # Retention deletes the oldest segment, and leaves the last file of each consume queue.
+    first, _, *_ = sorted((stock.folder / "store-n0/commitlog").iterdir())
+    first.unlink()
+
+    ours = OurCluster(ctx.work / "ours", settings=(SMALL_SEGMENTS,))
+    try:
+        import_store(ours, stock.folder / "store-n0")
+        ours.start()
+        new = Context(ours, ctx.work / "new", ctx.scale, ctx.jars)
+        more = produce(new, "sync", "quiet", 5 * QUEUES, prefix="more")
+        exactly_once(more, consume(new, "quiet", bodies(more)))
+        next_offsets(gone, more)
+    finally:
+        ours.stop()
+
+
 @plain_case("import/waiting", JAVA, shared=False, only="ours", waits=30)
 def waiting(ctx: Context) -> None:
     """What waits in RocketMQ's store for its time, its next attempt or the end of its transaction comes once, in time. What

@@ -20,6 +20,7 @@ mod tests;
 mod waiting;
 mod write;
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -94,6 +95,11 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     };
     import.look(given.get_flag("skip-damaged"))?;
     import.choose_topics();
+    for topic in import.tables.topics.keys() {
+        for (queue_id, end) in import.source.queue_ends(topic)? {
+            import.plan.queue(topic, queue_id).keep_end(end);
+        }
+    }
     if !dry_run {
         import.check_room(&target)?;
         let mut writer = Writer::begin(&target, &peers)?;
@@ -195,11 +201,8 @@ impl Import {
     fn choose_topics(&mut self) {
         let report = &mut self.report;
         report.notes.append(&mut self.tables.notes);
-        let unknown: Vec<String> = {
-            let topics = self.plan.topics.keys();
-            let unknown = topics.filter(|topic| !self.tables.topics.contains_key(*topic));
-            unknown.cloned().collect()
-        };
+        let mut unknown = Vec::from_iter(self.plan.topics.keys().cloned());
+        unknown.retain(|topic| !self.tables.topics.contains_key(topic));
         for topic in unknown {
             let queues = self.plan.topics.get(&topic);
             if self.source.has_queues(&topic) == Some(false) {
@@ -287,15 +290,10 @@ impl Import {
     fn check_room(&self, target: &StoreOptions) -> anyhow::Result<()> {
         let log = target.commit_log_dir.as_deref().unwrap_or(&target.root);
         let files = self.source.parts.iter().flat_map(|part| &part.files);
-        let used = files.map(|file| used_bytes(&file.path).unwrap_or(file.len));
+        // Java's segments are not written to their end.
+        let on_disk = |path: &Path| path.metadata().map_or(u64::MAX, |it| it.blocks() * 512);
+        let used = files.map(|file| on_disk(&file.path).min(file.len));
         let needed = used.sum::<u64>() / 100 * 105 + target.prepare_ahead;
         require_space(log, needed, "import")
     }
-}
-
-/// Bytes a file takes on its disk: Java's segments are not written to their end.
-fn used_bytes(path: &Path) -> Option<u64> {
-    use std::os::unix::fs::MetadataExt as _;
-    let meta = std::fs::metadata(path).ok()?;
-    Some(meta.len().min(meta.blocks() * 512))
 }

@@ -75,6 +75,14 @@ impl QueuePlan {
         });
     }
 
+    /// Has a queue whose messages have all expired continue at `end`, where its consumers are.
+    pub(super) fn keep_end(&mut self, end: u64) {
+        if self.runs.is_empty() {
+            let (first, count, at) = (end, 0, 0);
+            self.runs.push(Run { first, count, at });
+        }
+    }
+
     /// Number of messages to import.
     pub(super) fn count(&self) -> u64 {
         self.runs.iter().map(|run| run.count).sum()
@@ -97,10 +105,11 @@ impl QueuePlan {
     }
 
     /// The new offset for a consumer's offset in the source. If that is not certain, the lower one:
-    /// a message may then be consumed twice, but none is left out.
+    /// a message may then be consumed twice, but none is left out. It is never beyond the end,
+    /// where the consumer would skip the messages that arrive next.
     pub(super) fn moved(&self, offset: i64) -> i64 {
         let (Ok(wanted), true) = (u64::try_from(offset), self.moves()) else {
-            return offset;
+            return offset.min(self.end().cast_signed());
         };
         let mut start = self.start();
         for run in &self.runs {
@@ -109,8 +118,7 @@ impl QueuePlan {
             }
             start += run.count;
         }
-        let last = self.runs.last().map_or(0, Run::next);
-        (start + wanted.saturating_sub(last)).cast_signed()
+        start.cast_signed()
     }
 
     /// Begins the second pass.
@@ -186,9 +194,10 @@ mod tests {
         let mut queue = plan(&[5, 6, 7], None);
         assert_eq!((queue.start(), queue.end()), (5, 8));
         assert_eq!(taken(&mut queue, 3), [Some(5), Some(6), Some(7)]);
-        for offset in [-1, 0, 6, 8, 100] {
+        for offset in [-1, 0, 6, 8] {
             assert_eq!(queue.moved(offset), offset);
         }
+        assert_eq!(queue.moved(100), 8);
     }
 
     #[test]
@@ -199,6 +208,7 @@ mod tests {
         let moved: Vec<i64> = (0..8).map(|offset| queue.moved(offset)).collect();
         // 3 and 4 are behind the third message and before the fourth.
         assert_eq!(moved, [2, 3, 4, 5, 5, 5, 6, 7]);
+        assert_eq!(queue.moved(100), 7);
     }
 
     #[test]

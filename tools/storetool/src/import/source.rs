@@ -1,6 +1,7 @@
 //! Where a Java broker's store has its parts.
 
 use std::fs::File;
+use std::io::{BufReader, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -59,11 +60,10 @@ impl Source {
                 (folders.collect(), [ledger, None])
             }
         };
-        let mut committed = None;
+        let mut committed_index = None;
         for folder in ledgers.iter().flatten() {
-            committed = committed.or(committed_index(folder)?);
+            committed_index = committed_index.or(self::committed_index(folder)?);
         }
-        let committed_index = committed;
         let mut parts = Vec::new();
         for folder in &folders {
             parts.extend(part(folder, committed_index.filter(|_| committed_only))?);
@@ -112,6 +112,27 @@ impl Source {
         let (offset, rest) = unit.split_first_chunk::<8>()?;
         let (size, _) = rest.split_first_chunk::<4>()?;
         (u32::from_be_bytes(*size) > 0).then(|| u64::from_be_bytes(*offset))
+    }
+
+    /// The ID and the end of each consume queue of a topic. RocketMQ keeps a queue's last file when
+    /// its messages expire. An entry has 20 bytes, and the size in it is 0 while it is unused.
+    pub(super) fn queue_ends(&self, topic: &str) -> anyhow::Result<Vec<(i32, u64)>> {
+        let queues = std::fs::read_dir(self.root.join("consumequeue").join(topic));
+        let mut ends = Vec::new();
+        for queue in queues.into_iter().flatten().flatten() {
+            if let Ok(queue_id) = queue.file_name().to_string_lossy().parse()
+                && let Some(last) = segments(&queue.path())?.pop()
+            {
+                let failed = || format!("cannot read {}", last.path.display());
+                let mut file = BufReader::new(File::open(&last.path).with_context(failed)?);
+                let (mut end, mut entry) = (last.start / 20, [0; 20]);
+                while file.read_exact(&mut entry).is_ok() && entry[8..12] != [0; 4] {
+                    end += 1;
+                }
+                ends.push((queue_id, end));
+            }
+        }
+        Ok(ends)
     }
 
     /// Whether the broker kept a consume queue of the topic; `None` when it kept none in files.

@@ -566,6 +566,35 @@ fn gaps_and_repeats() {
     assert!(bodies(&store, "T", 0)[1].starts_with("T/0/1 at"));
 }
 
+/// A group that is beyond its queue's end would skip the messages that are sent before it returns.
+#[test]
+fn a_queue_without_messages_keeps_its_end_and_no_group_is_beyond_an_end() {
+    let mut java = Java::new(Layout::Plain);
+    java.topics(&["T"]);
+    java.put("T", 0, 0);
+    java.save();
+    // Queue 0 has lost messages in a crash, those of queue 1 have expired, and `cleanExpiredCQ`
+    // has removed the files of queue 2.
+    let entry = [[0; 8].as_slice(), &90_u32.to_be_bytes(), &[0; 8]].concat();
+    for (queue_id, first, used) in [(0, 0, 3), (1, 0, 4), (1, 4, 3)] {
+        let queue = java.root().join(format!("consumequeue/T/{queue_id}"));
+        std::fs::create_dir_all(&queue).unwrap();
+        let mut entries = entry.repeat(used);
+        entries.resize(80, 0);
+        std::fs::write(queue.join(format!("{:020}", first * 20)), entries).unwrap();
+    }
+    let offsets = r#"{"offsetTable":{"T@G":{0:3,1:7,2:5},"T@behind":{1:6}}}"#;
+    java.table("consumerOffset.json", offsets);
+    assert_eq!(java.import("").unwrap()["messages"], 1);
+    sound(&java);
+    let state = java.open().state;
+    let bounds = [0, 1, 2].map(|id| state.queue_bounds("T", id));
+    assert_eq!(bounds.map(|it| it.min..it.max), [0..1, 7..7, 0..0]);
+    let offsets = [0, 1, 2].map(|id| state.consumer_offset("G", "T", id));
+    assert_eq!(offsets, [Some(1), Some(7), Some(0)]);
+    assert_eq!(state.consumer_offset("behind", "T", 1), Some(6));
+}
+
 /// Deleted topics stay deleted. Topics that are missing in the table, but have a consume queue, are
 /// kept.
 #[test]

@@ -154,7 +154,7 @@ impl Writer {
                     group: group.clone(),
                     topic: topic.clone(),
                     queue_id: *queue_id,
-                    offset: queue.map_or(*offset, |queue| queue.moved(*offset)),
+                    offset: queue.map_or(0, |queue| queue.moved(*offset)),
                     reset: false,
                 });
             }
