@@ -106,8 +106,8 @@ def locked(stage):
     owner = stage.client(orderly=True, queues="0", instance="owner")
     stage.has_received(owner, stage.send())
     owner.call("suspend")
-    # The pull that is already held gets one more message.
-    stage.has_received(owner, stage.send())
+    # This message ends a pull that is already held. A slow client has not sent that pull yet.
+    stage.send()
     other = stage.client(orderly=True, queues="0", instance="other")
     key = stage.send()
     stage.expect("queue_locked", client="@owner", other="@other")
