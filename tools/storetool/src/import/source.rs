@@ -1,7 +1,6 @@
 //! Where a Java broker's store has its parts.
 
 use std::fs::File;
-use std::io::{BufReader, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -117,19 +116,21 @@ impl Source {
     /// The ID and the end of each consume queue of a topic. RocketMQ keeps a queue's last file when
     /// its messages expire. An entry has 20 bytes, and the size in it is 0 while it is unused.
     pub(super) fn queue_ends(&self, topic: &str) -> anyhow::Result<Vec<(i32, u64)>> {
-        let queues = std::fs::read_dir(self.root.join("consumequeue").join(topic));
+        let folder = self.root.join("consumequeue").join(topic);
+        let failed = || format!("cannot read the consume queues in {}", folder.display());
         let mut ends = Vec::new();
-        for queue in queues.into_iter().flatten().flatten() {
+        if !folder.try_exists().with_context(failed)? {
+            return Ok(ends);
+        }
+        for queue in std::fs::read_dir(&folder).with_context(failed)? {
+            let queue = queue.with_context(failed)?;
             if let Ok(queue_id) = queue.file_name().to_string_lossy().parse()
                 && let Some(last) = segments(&queue.path())?.pop()
             {
-                let failed = || format!("cannot read {}", last.path.display());
-                let mut file = BufReader::new(File::open(&last.path).with_context(failed)?);
-                let (mut end, mut entry) = (last.start / 20, [0; 20]);
-                while file.read_exact(&mut entry).is_ok() && entry[8..12] != [0; 4] {
-                    end += 1;
-                }
-                ends.push((queue_id, end));
+                let entries = std::fs::read(&last.path).with_context(failed)?;
+                let sizes = entries.chunks_exact(20).map(|entry| &entry[8..12]);
+                let used = sizes.take_while(|size| *size != [0; 4]).count();
+                ends.push((queue_id, last.start / 20 + used as u64));
             }
         }
         Ok(ends)

@@ -595,6 +595,17 @@ fn a_queue_without_messages_keeps_its_end_and_no_group_is_beyond_an_end() {
     assert_eq!(state.consumer_offset("behind", "T", 1), Some(6));
 }
 
+#[test]
+fn consume_queues_that_cannot_be_listed_do_not_count_as_empty() {
+    let mut java = Java::new(Layout::Plain);
+    java.topics(&["T"]);
+    java.put("T", 0, 0);
+    java.save();
+    std::fs::create_dir(java.root().join("consumequeue")).unwrap();
+    std::fs::write(java.root().join("consumequeue/T"), "").unwrap();
+    assert!(error(&java, "").contains("cannot read the consume queues in"));
+}
+
 /// Deleted topics stay deleted. Topics that are missing in the table, but have a consume queue, are
 /// kept.
 #[test]
