@@ -1,6 +1,6 @@
 //! `raftmq standalone`, as the test of an application uses it.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -98,8 +98,13 @@ async fn everything_exists_at_the_ready_line_and_nothing_after_the_exit() -> Res
     for name in ["namesrv", "broker", "grpc"] {
         let address = server.address(name)?;
         TcpStream::connect(address)?;
-        // This would fail if the server listened on every address.
-        TcpListener::bind(address.replace("127.0.0.1", "127.0.0.2"))?;
+        // A server that listened on every address would accept this. No other test uses the IP.
+        let elsewhere = TcpStream::connect(address.replace("127.0.0.1", "127.0.0.3"));
+        let error = elsewhere.err().map(|it| it.kind());
+        ensure!(
+            error == Some(ErrorKind::ConnectionRefused),
+            "{name}: {error:?}"
+        );
     }
 
     let other = Standalone::start(home.path(), "--topic events")?;
