@@ -76,6 +76,12 @@ impl Plan {
     pub(crate) fn remaining(&self) -> Duration {
         self.allowed.saturating_sub(self.begun.elapsed())
     }
+
+    /// Whether the deadline ended an attempt that began with little time `remaining`. Such a
+    /// timeout says nothing about the server, so the error names the failure before it.
+    pub(crate) fn cut_short(&self, remaining: Duration) -> bool {
+        remaining < self.allowed / 4 && self.remaining().is_zero()
+    }
 }
 
 /// An accepted answer.
@@ -121,14 +127,8 @@ impl Attempts {
     }
 
     fn deadline(&mut self, plan: &Plan) -> Failure {
-        let last = self.last.take().map(Box::new);
-        self.fail(
-            Error::Deadline {
-                allowed: plan.allowed,
-                last,
-            },
-            Verdict::GiveUp,
-        )
+        let (allowed, last) = (plan.allowed, self.last.take().map(Box::new));
+        self.fail(Error::Deadline { allowed, last }, Verdict::GiveUp)
     }
 }
 
@@ -166,20 +166,16 @@ impl Inner {
             if self.is_closed() {
                 return Err(Error::Closed);
             }
-            match self
-                .remoting
-                .invoke_oneway(&address, request.clone(), timeout)
-                .await
-            {
-                Ok(()) => return Ok(()),
-                Err(cause) => {
-                    self.member_health
-                        .failed(&address, std::time::Instant::now());
-                    self.routes
-                        .watch_failover(&topic, target.broker_name, &address);
-                    failure = Error::Connection { address, cause };
-                }
-            }
+            let request = request.clone();
+            let sending = self.remoting.invoke_oneway(&address, request, timeout);
+            let Err(cause) = sending.await else {
+                return Ok(());
+            };
+            self.member_health
+                .failed(&address, std::time::Instant::now());
+            self.routes
+                .watch_failover(&topic, target.broker_name, &address);
+            failure = Error::Connection { address, cause };
         }
         Err(failure)
     }
@@ -268,7 +264,9 @@ impl Inner {
                 if verdict == Verdict::GiveUp || attempts.counted >= plan.failures_max {
                     return Err(attempts.fail(error, verdict));
                 }
-                attempts.last = Some(error);
+                if attempts.last.is_none() || !plan.cut_short(remaining) {
+                    attempts.last = Some(error);
+                }
                 if leader.as_ref().is_none_or(|leader| *leader == address) {
                     leader_failed = true;
                     self.routes
@@ -333,20 +331,19 @@ impl Inner {
             }
             Err(cause) => cause,
         };
+        let unhealthy = |verdict| {
+            self.member_health
+                .failed(address, std::time::Instant::now());
+            verdict
+        };
         let address = address.to_owned();
         let verdict = match &cause {
             ClientError::TooLarge { .. } => Verdict::GiveUp,
             // The member may be fine: this client has reached one of its own limits.
             ClientError::TooManyInFlight { .. } => Verdict::Elsewhere,
-            ClientError::Timeout { .. } => {
-                self.member_health
-                    .failed(&address, std::time::Instant::now());
-                Verdict::Again
-            }
+            ClientError::Timeout { .. } => unhealthy(Verdict::Again),
             ClientError::Connect { .. } | ClientError::Closed { .. } => {
-                self.member_health
-                    .failed(&address, std::time::Instant::now());
-                Verdict::Elsewhere
+                unhealthy(Verdict::Elsewhere)
             }
         };
         Err((Error::Connection { address, cause }, verdict))

@@ -58,7 +58,7 @@ pub enum Error {
     Deadline {
         /// The time that was allowed.
         allowed: Duration,
-        /// How the last attempt failed, if one was made.
+        /// How the last attempt failed, if any. One that had little time left does not count.
         last: Option<Box<Error>>,
     },
     /// The server's answer cannot be read.

@@ -254,7 +254,7 @@ impl Producer {
         begun: Instant,
         allowed: Duration,
     ) -> Result<SendResult> {
-        let mut avoid: Option<String> = None;
+        let (mut avoid, mut last) = (None::<String>, None);
         let (mut attempts, mut counted) = (0, 0);
         loop {
             let route = self.route_within(&prepared.topic, begun, allowed).await?;
@@ -264,21 +264,26 @@ impl Producer {
             let rounds_max = if route.groups.len() > 1 { 1 } else { u32::MAX };
             let mut plan = self.plan(begun, allowed, rounds_max);
             plan.failures_max = plan.failures_max.saturating_sub(counted).max(1);
-            match self.attempt(&mut prepared, queue, &plan).await {
+            let remaining = plan.remaining();
+            let failure = match self.attempt(&mut prepared, queue, &plan).await {
                 Ok(mut answer) => {
                     answer.attempts += attempts;
                     return SendResult::read(prepared.msg_id, queue, answer);
                 }
-                Err(failure) => {
-                    attempts += failure.attempts;
-                    counted += failure.counted;
-                    let over = plan.remaining().is_zero() || counted > self.options.retries;
-                    if failure.verdict == Verdict::GiveUp || over || route.groups.len() < 2 {
-                        return Err(failure.error);
-                    }
-                    avoid = Some(queue.broker_name.clone());
-                }
+                Err(failure) => failure,
+            };
+            let timed_out = matches!(failure.error, Error::Deadline { .. });
+            if timed_out && last.is_some() && plan.cut_short(remaining) {
+                return Err(Error::Deadline { allowed, last });
             }
+            attempts += failure.attempts;
+            counted += failure.counted;
+            let over = plan.remaining().is_zero() || counted > self.options.retries;
+            if failure.verdict == Verdict::GiveUp || over || route.groups.len() < 2 {
+                return Err(failure.error);
+            }
+            avoid = Some(queue.broker_name.clone());
+            last = Some(Box::new(failure.error));
         }
     }
 

@@ -351,6 +351,26 @@ async fn a_group_without_leader_ends_a_send_at_its_deadline() {
 }
 
 #[tokio::test]
+async fn an_attempt_just_before_the_deadline_does_not_hide_why_a_send_failed() {
+    for two_groups in [false, true] {
+        let cluster = Cluster::start(1, "T");
+        if two_groups {
+            cluster.add_group();
+        }
+        cluster.set_mood(0, Mood::Refuses(2));
+        let producer = producer(&cluster);
+        let send = producer.send_within(Message::new("T", "m"), Duration::from_secs(4));
+        let hang = async {
+            tokio::time::sleep(Duration::from_millis(3700)).await;
+            cluster.set_mood(0, Mood::Hangs);
+        };
+        let (failed, ()) = tokio::join!(send, hang);
+        let failed = failed.unwrap_err();
+        assert_eq!(failed.code(), Some(2), "two groups: {two_groups}: {failed}");
+    }
+}
+
+#[tokio::test]
 async fn a_dead_nameserver_slows_nobody() {
     let cluster = Cluster::start(1, "T");
     // Two dead nameservers: one refuses connections, the other accepts them but never answers.
