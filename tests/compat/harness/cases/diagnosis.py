@@ -10,6 +10,9 @@ from ..registry import JAVA, plain_case
 from ..security.clients import GO_CLIENT, JAVA_CLIENT, OLD_JAVA_CLIENT
 from ..v5.clients import JAVA_SDK, REMOTING, Sdk
 
+# The least `consumerProblemAfter` that a broker accepts, in seconds.
+_LEAST_PROBLEM_AFTER = 30
+
 _ANY: list[Scenario] = [causes.hung, causes.differing, causes.limited, causes.offline]
 _REMOTING: list[Scenario] = [*_ANY, causes.failing_in_order, causes.shared_id]
 _JAVA: list[Scenario] = [*_REMOTING, causes.unread, causes.locked]
@@ -47,4 +50,5 @@ for _name, _plan in PLANS.items():
     _register = plain_case(
         f"diagnosis/{_name}", (*JAVA, "go"), shared=False, only="ours", waits=60, is_long=_is_long
     )
-    _register(partial(play, plan=_plan))
+    _problem_after = healthy.PROBLEM_AFTER if _name == "healthy" else _LEAST_PROBLEM_AFTER
+    _register(partial(play, plan=_plan, problem_after=_problem_after))

@@ -16,9 +16,6 @@ from ..v5.clients import REMOTING, Sdk
 from ..v5.driver import PATIENCE, Client, Driver
 from ..v5.session import Session
 
-# The least `consumerProblemAfter` that the clients' own intervals allow.
-PROBLEM_AFTER = 30
-SETTINGS = (f"consumerProblemAfter={PROBLEM_AFTER}s", "messageDelayLevel=1s 1s 1h")
 Finding = dict[str, Any]
 _numbers = itertools.count()
 
@@ -127,10 +124,11 @@ class Stage:
 Scenario = Callable[[Stage], None]
 
 
-def play(ctx: Context, plan: dict[Sdk, list[Scenario]]) -> None:
+def play(ctx: Context, plan: dict[Sdk, list[Scenario]], problem_after: int) -> None:
     """Runs all scenarios at once, and reports all that fail."""
+    settings = (f"consumerProblemAfter={problem_after}s", "messageDelayLevel=1s 1s 1h")
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(OurCluster(ctx.work / "c", settings=SETTINGS, endpoint=True))
+        cluster = stack.enter_context(OurCluster(ctx.work / "c", settings=settings, endpoint=True))
         ctx, runs = dataclasses.replace(ctx, cluster=cluster), []
         for sdk, scenarios in plan.items():
             namesrv = "" if sdk.name.startswith("sdk-") else cluster.namesrv

@@ -4,8 +4,9 @@ import contextlib
 import time
 
 from ..process import Failure, check
-from .stage import PROBLEM_AFTER
 
+# A pull that a failover loses can stall a queue for 30 s, and the client then pauses for 3 s.
+PROBLEM_AFTER = 40
 WATCHED_FOR = 2 * PROBLEM_AFTER + 15
 
 
