@@ -29,6 +29,47 @@ class Disk(unittest.TestCase):
         self.assertRegex(disk.obstacle("/data", 84 << 30, 16 << 30), "/data .* free 1.0 GiB")
 
 
+# Six cases, of which the first sends the signal. Stopping the cluster lasts longer than a case.
+INTERRUPTED = """
+import os, signal, sys, time, types
+from harness import __main__ as harness, clusters, process, registry
+
+def action(ctx):
+    print("started", flush=True)
+    try:
+        if ctx.work.name == "signal-0":
+            os.kill(os.getpid(), signal.SIGTERM)
+        time.sleep(1)
+    finally:
+        raise process.Failure("the cleanup failed")
+
+for number in range(6):
+    registry.plain_case(f"signal/{number}", shared=False, alone=sys.argv[1] == "alone")(action)
+clusters.Cluster.created = [types.SimpleNamespace(stop=lambda: time.sleep(2))]
+harness.BUSY_WORKERS = 6
+harness.Admission._has_capacity = lambda self: time.sleep(0.1) or not self._running
+sys.argv[1] = "signal/"
+sys.exit(harness.main())
+"""
+
+
+class CompatHarness(unittest.TestCase):
+    def test_no_case_starts_after_a_signal(self):
+        for mode in "alone", "side by side":
+            with self.subTest(mode), tempfile.TemporaryDirectory() as scratch:
+                env = {**os.environ, "TMPDIR": scratch, "RAFTMQ_BIN_DIR": scratch}
+                done = subprocess.run(
+                    [sys.executable, "-B", "-c", INTERRUPTED, mode],
+                    cwd=PROJECT / "tests/compat",
+                    env=env,
+                    capture_output=True,
+                    text=True,
+                    timeout=120,
+                    check=False,
+                )
+                self.assertEqual((done.returncode, done.stdout.count("started")), (143, 1), done)
+
+
 class Runner(unittest.TestCase):
     def setUp(self):
         environment = mock.patch.dict(os.environ)

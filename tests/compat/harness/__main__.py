@@ -31,7 +31,6 @@ BUSY_WORKERS = 2
 
 def main() -> int:
     options = parse()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     known = cases(all_versions())
     if unknown := [name for name in options.case + options.without if not any(is_named(case, [name]) for case in known)]:
         print(f"no case is called {' or '.join(unknown)}; --list shows all", file=sys.stderr)
@@ -45,6 +44,8 @@ def main() -> int:
         return 2
     work = Path(tempfile.mkdtemp(prefix="raftmq-compat-"))
     suite = Run(options, work)
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, suite.interrupt)
     try:
         suite.all(chosen)
     except Failure as failure:
@@ -100,8 +101,14 @@ class Run:
         self.work = work
         self.cluster: Cluster | None = None
         self.passed = self.failed = self.skipped = 0
-        self.interrupted = False
+        # Set once a signal has arrived.
+        self.exit_code: int | None = None
         self.verdicts = threading.Lock()
+
+    def interrupt(self, number: int, _frame: object) -> None:
+        """Ends the run on a signal."""
+        self.exit_code = 128 + number
+        sys.exit(self.exit_code)
 
     def all(self, chosen: list[Case]) -> None:
         """Runs the cases and counts their verdicts."""
@@ -116,8 +123,7 @@ class Run:
                     self.one(case)
             if self.cluster and self.options.target == "ours":
                 self.judge("cluster/no-panic", lambda: no_panic(self.work))
-        except (KeyboardInterrupt, SystemExit):
-            self.interrupted = True
+        except SystemExit:
             for cluster in Cluster.created:
                 cluster.stop()
             raise
@@ -137,7 +143,7 @@ class Run:
         def work(*queues: deque[Case]):
             for queue in queues:
                 with contextlib.suppress(IndexError):
-                    while queue and not self.interrupted:
+                    while queue:
                         with admission.admitted():
                             self.one(queue.popleft())
 
@@ -169,6 +175,10 @@ class Run:
         return True
 
     def one(self, case: Case) -> None:
+        # The signal's own exit does not reach a worker thread, and a failed cleanup can replace it.
+        if self.exit_code:
+            sys.exit(self.exit_code)
+
         def action():
             work = self.work / case.name.replace("/", "-")
             work.mkdir(parents=True)
