@@ -88,6 +88,8 @@ impl Log {
             .first()
             .with_context(|| format!("no segment in {}", folder.display()))?;
         let segment_bytes = first.1.metadata().context("size of a segment")?.len();
+        // A running member creates the file, and then gives it its size.
+        ensure!(segment_bytes > 0, "{} is empty", folder.display());
         Ok(Log {
             folder: folder.to_owned(),
             segment_bytes,
@@ -493,6 +495,14 @@ mod tests {
         assert!(walk(&log, 0, end).is_ok());
         scribble(keep.path(), end - 1, &[0xff; 100_000]).unwrap();
         assert!(walk(&log, 0, end).is_err());
+    }
+
+    #[test]
+    fn a_segment_that_has_no_size_yet_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        File::create(file(directory.path(), SEGMENT)).unwrap();
+        let error = last_entry(directory.path()).unwrap_err().to_string();
+        assert!(error.ends_with("is empty"), "{error}");
     }
 
     /// Entries that are whole in themselves and yet do not follow each other.
