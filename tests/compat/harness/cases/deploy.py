@@ -10,6 +10,7 @@ from pathlib import Path
 
 from .. import python, remoting, tutorial
 from ..clusters import GROUP, MEMBERS, OurCluster
+from ..engine import succeed
 from ..java import all_versions
 from ..paths import CACHE, COMPAT, PROJECT, binaries, cached, missing_tools
 from ..process import Child, Failure, Skip, check, free_port_base, run, wait_until
@@ -331,8 +332,7 @@ def packages(ctx: Context) -> tuple[Path, Path]:
     """The archive and the Debian package, built once for all cases of a run."""
 
     def build(folder: Path) -> None:
-        built = run(["sh", BIN / "package.sh", folder], seconds=120, env={"GZIP": "-1"})
-        check(built.returncode == 0, f"package.sh exited with {built.returncode}:\n{built.stdout}")
+        succeed("sh", BIN / "package.sh", folder, env={"GZIP": "-1"})
 
     (debian,) = cached(ctx.work.parent / "packages", build).glob("*.deb")
     return debian.with_suffix(".tar.gz"), debian
