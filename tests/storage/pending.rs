@@ -120,7 +120,16 @@ pub(crate) fn stuck_group_upgraded() -> Result<()> {
     })?;
     let far = calls::send(&mut broker, &timer(DAY_MS, b"far"))?;
     let half = begin(&mut broker, b"half")?;
-    until_full(&mut broker, &calls::send_request(FLOW, 0, "", &LARGE))?;
+    // The earlier version may hand over to the only member that has space left. Sends then time
+    // out, and no rejection names the disk.
+    let is_full = |member: &usize| cluster.said(*member, "no room to prepare") > 0;
+    let send = calls::send_request(FLOW, 0, "", &LARGE);
+    let is_stuck = (0..1000).any(|_| {
+        calls::send(&mut broker, &send).is_err_and(|error| {
+            format!("{error:#}").contains("disk full") || (0..3).filter(is_full).count() >= 2
+        })
+    });
+    ensure!(is_stuck, "no send was rejected for lack of space");
     for member in 0..3 {
         cluster.kill(member)?;
         cluster.members[member].programs = Binaries::locate()?.clone();
