@@ -86,6 +86,8 @@ def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
         todo = [job for job in todo if tiers.is_timed(job)]
         if not todo:
             sys.exit("test.sh: only the steps unit and system have targets for times")
+    if full:
+        todo = [steps.at_full_size(job) for job in todo]
     if arguments.timed or full:
         os.environ["RAFTMQ_TESTS_TIMED"] = "1"
         todo = [replace(job, slots=rust.ALONE) if tiers.is_timed(job) else job for job in todo]

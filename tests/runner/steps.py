@@ -89,6 +89,13 @@ def preparation(steps: set[str], quick: bool, full: bool, rest: bool) -> list[Jo
     return [replace(job, limit_seconds=LONG, interactive=True) for job in jobs]
 
 
+def at_full_size(job: Job) -> Job:
+    """Under `--full`, a system test has more load and clients, and keeps a whole core busy."""
+    if job.step != "system":
+        return job
+    return replace(job, slots=2 * job.slots, limit_seconds=3 * job.limit_seconds)
+
+
 def checks(quick: bool) -> list[Job]:
     """Jobs that do not depend on timing."""
     python = [sys.executable, "-B", "-m"]
