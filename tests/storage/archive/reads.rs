@@ -15,7 +15,6 @@ use super::ledger::{BODY_BYTES, Ledger};
 use super::{admin, evict, finish, objects, options, start};
 use crate::traffic::{MIB, STEP, WITHIN, wait_doctor};
 
-const CACHE: u64 = 8 * MIB;
 const CONSUMERS: i64 = 100;
 /// The stack and the allocator's cache of an unoptimized thread that has read rows.
 const THREAD_BYTES: u64 = 384 * 1024;
@@ -24,12 +23,14 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// A topic with 0.1 % of the traffic downloads less than twice its bytes. Then 100 consumers read a
 /// history of several times the cache, each at another place.
 pub(super) fn downloads() -> Result<()> {
-    let options = options(1).with("archiveCacheBytes", &CACHE.to_string());
+    let history_mib = sized(24, 240);
+    let capacity = history_mib / 3 * MIB;
+    let options = options(1).with("archiveCacheBytes", &capacity.to_string());
     let (s3, cluster, mut broker) = start(options)?;
     let broker = &mut broker;
     let mut dense = Ledger::create(broker, "Dense", Some("1"))?;
     let mut sparse = Ledger::create(broker, "Sparse", Some("1"))?;
-    for _ in 0..sized(24, 240) {
+    for _ in 0..history_mib {
         sparse.send(broker, 1)?;
         dense.send(broker, 999)?;
     }
@@ -71,10 +72,13 @@ pub(super) fn downloads() -> Result<()> {
     say(format!(
         "{downloaded} bytes downloaded; memory grew by {memory}, with {threads} more threads"
     ));
-    ensure!((1..=CACHE).contains(&cache), "the cache had {cache} bytes");
+    ensure!(
+        (1..=capacity).contains(&cache),
+        "the cache had {cache} bytes"
+    );
     // A pull looks up its chunk on a blocking thread, and a busier machine starts more of those.
-    // The constant part covers the bucket's connections, and memory that the allocator keeps.
-    let limit = CACHE + 32 * MIB + threads as u64 * THREAD_BYTES;
+    // The allocator keeps the memory of evicted chunks, and the bucket's connections take some.
+    let limit = 2 * capacity + 24 * MIB + threads as u64 * THREAD_BYTES;
     ensure!(memory < limit, "memory grew by {memory} bytes");
     finish(cluster)
 }
